@@ -10,7 +10,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let root = Path::new("proto");
     println!("cargo::rerun-if-changed=proto");
     let mut files = Vec::new();
-    protos(root, &mut files)?;
+    collect_proto_files(root, &mut files)?;
     files.sort();
     let set = protox::compile(files, [root])?;
     let out = PathBuf::from(env::var("OUT_DIR")?);
@@ -29,11 +29,11 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-fn protos(directory: &Path, files: &mut Vec<PathBuf>) -> Result<(), Box<dyn Error>> {
+fn collect_proto_files(directory: &Path, files: &mut Vec<PathBuf>) -> Result<(), Box<dyn Error>> {
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();
         if path.is_dir() {
-            protos(&path, files)?;
+            collect_proto_files(&path, files)?;
         } else if path.extension().is_some_and(|extension| extension == "proto") {
             files.push(path);
         }

@@ -56,7 +56,7 @@ fn large(policy: Policy) -> Scheduler {
     for lost in LOST {
         assert_eq!(scheduler.load(lost), LOST_LOAD);
     }
-    assert_eq!(scheduler.homeless_count(), 0);
+    assert_eq!(scheduler.unassigned_count(), 0);
     scheduler
 }
 

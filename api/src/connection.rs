@@ -21,7 +21,7 @@ use crate::host::Host;
 ///
 /// A slow link still acknowledges, so this distinguishes it from a dead one. HTTP/2 pings cannot, because they queue
 /// behind earlier data. Outside Linux, only the pings are available.
-const UNACKNOWLEDGED: Duration = Duration::from_secs(10);
+const TCP_USER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The server's HTTP/2 flow-control window, for each stream and for the connection.
 ///
@@ -34,7 +34,10 @@ pub async fn open(address: &str) -> io::Result<TcpStream> {
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
     #[cfg(target_os = "linux")]
-    rustix::net::sockopt::set_tcp_user_timeout(&stream, u32::try_from(UNACKNOWLEDGED.as_millis()).unwrap_or(u32::MAX))?;
+    rustix::net::sockopt::set_tcp_user_timeout(
+        &stream,
+        u32::try_from(TCP_USER_TIMEOUT.as_millis()).unwrap_or(u32::MAX),
+    )?;
     Ok(stream)
 }
 

@@ -12,7 +12,7 @@ pub const FAILURE_TYPE_URL: &str = "type.googleapis.com/holdfast.v1.Failure";
 
 /// A status with this reason and message, and with the code that the contract assigns to the reason.
 pub fn status(reason: Reason, message: impl Into<String>) -> Status {
-    let code = code(&reason);
+    let code = grpc_code(&reason);
     let message = message.into();
     let failure = Failure { reason: Some(reason) };
     let detail = prost_types::Any { type_url: FAILURE_TYPE_URL.to_owned(), value: failure.encode_to_vec() };
@@ -32,7 +32,7 @@ pub fn failure(status: &Status) -> Option<Reason> {
     Failure::decode(detail.value.as_slice()).ok()?.reason
 }
 
-fn code(reason: &Reason) -> Code {
+fn grpc_code(reason: &Reason) -> Code {
     match reason {
         Reason::Invalid(_) => Code::InvalidArgument,
         Reason::NotFound(_) => Code::NotFound,

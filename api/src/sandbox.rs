@@ -4,17 +4,17 @@
 //! again therefore gets a new name, which also protects it from a delayed Detach of the previous one.
 
 /// It has only characters of a container ID, so that an agent of an older release can still end the attachment.
-const AGAIN: &str = ".again-";
+const READDED_INFIX: &str = ".again-";
 
 /// A new name for a container in [`SandboxId`](crate::v1::SandboxId).
 pub fn renamed(container_id: &str, random: u32) -> String {
-    format!("{container_id}{AGAIN}{random:08x}")
+    format!("{container_id}{READDED_INFIX}{random:08x}")
 }
 
 /// The `CNI_CONTAINERID` in the name of a container.
 pub fn container_id(name: &str) -> &str {
     let is_suffix = |digits: &str| digits.len() == 8 && digits.bytes().all(|it| it.is_ascii_hexdigit());
-    name.rsplit_once(AGAIN).filter(|(_, digits)| is_suffix(digits)).map_or(name, |(id, _)| id)
+    name.rsplit_once(READDED_INFIX).filter(|(_, digits)| is_suffix(digits)).map_or(name, |(id, _)| id)
 }
 
 #[test]

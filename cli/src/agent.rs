@@ -18,7 +18,7 @@ use holdfast_statemachine::address;
 use ipnet::IpNet;
 use tracing::info;
 
-use crate::commands::object_name;
+use crate::commands::parse_object_name;
 use crate::failure::Failure;
 
 const CHECKS: [(&str, Check); 5] = [
@@ -35,7 +35,7 @@ const CHECKS: [(&str, Check); 5] = [
 pub struct AgentArgs {
     /// The name of this Node
     #[arg(long, env = "HOLDFAST_NODE_NAME", value_name = "NAME", required_unless_present = "cleanup")]
-    #[arg(value_parser = object_name)]
+    #[arg(value_parser = parse_object_name)]
     node_name: Option<String>,
     /// The controller replicas. List all of them, because only the leader serves agents
     #[arg(long, env = "HOLDFAST_ENDPOINTS", value_name = "HOST:PORT,...", value_delimiter = ',')]
@@ -64,7 +64,7 @@ pub struct AgentArgs {
     #[arg(long, env = "HOLDFAST_RUN_DIR", value_name = "DIR", default_value = "/run/holdfast")]
     run_dir: PathBuf,
     /// How long a CNI ADD waits for the controller or for a pending reservation, 5s to 3m
-    #[arg(long, env = "HOLDFAST_ADD_WAIT", value_name = "DURATION", default_value = "30s", value_parser = add_wait)]
+    #[arg(long, env = "HOLDFAST_ADD_WAIT", value_name = "DURATION", default_value = "30s", value_parser = parse_add_wait)]
     add_wait: Duration,
     /// Install the CNI plugins from this binary's directory, and the network configurations
     #[arg(long, env = "HOLDFAST_INSTALL")]
@@ -82,7 +82,7 @@ pub struct AgentArgs {
     #[arg(long, env = "HOLDFAST_CNI_CONF_DIR", value_name = "DIR", default_value = "/etc/cni/net.d")]
     cni_conf_dir: PathBuf,
     /// Skip these Node checks, which run with --install
-    #[arg(long, env = "HOLDFAST_IGNORE_CHECKS", value_name = "CHECK,...", value_delimiter = ',', value_parser = check())]
+    #[arg(long, env = "HOLDFAST_IGNORE_CHECKS", value_name = "CHECK,...", value_delimiter = ',', value_parser = check_name_parser())]
     ignore_checks: Vec<Check>,
     /// Serve /metrics, /livez and /readyz over HTTP at this address
     #[arg(long, env = "HOLDFAST_METRICS_LISTEN", value_name = "HOST:PORT")]
@@ -108,16 +108,16 @@ struct GatewayArgs {
     cleanup: bool,
     /// The interface for egress IPs that are not in any interface's subnet, and the trunk for the VLANs of pools
     #[arg(long, env = "HOLDFAST_EGRESS_INTERFACE", value_name = "NAME", requires = "egress_gateway")]
-    #[arg(value_parser = interface)]
+    #[arg(value_parser = parse_interface_name)]
     egress_interface: Option<String>,
     /// The interface from which the Node's own BGP daemon advertises routed egress IPs (those outside the Node's
     /// subnets). The agent creates it if it is missing
     #[arg(long, env = "HOLDFAST_EGRESS_ROUTE_LINK", value_name = "NAME", requires = "egress_gateway")]
-    #[arg(value_parser = route_link)]
+    #[arg(value_parser = parse_route_link)]
     egress_route_link: Option<String>,
     /// Exempt these destinations from SNAT, in addition to Pods, Services and Nodes
     #[arg(long, env = "HOLDFAST_EGRESS_EXCEPT", value_name = "CIDR,...", value_delimiter = ',')]
-    #[arg(value_parser = network, requires = "egress_gateway")]
+    #[arg(value_parser = parse_cidr, requires = "egress_gateway")]
     egress_except: Vec<IpNet>,
     /// Policy for outbound traffic from a Pod IP that the controller has not sent yet. pass: forward it, unless a
     /// selected Pod is starting on this Node; drop: always drop it
@@ -137,7 +137,7 @@ struct GatewayArgs {
     /// How long the Node keeps its egress IPs while the agent restarts, up to 10m and capped by the controller's
     /// --egress-restart-lease. With 0s, a stopping agent releases them
     #[arg(long, env = "HOLDFAST_RESTART_LEASE", value_name = "DURATION", default_value = "60s")]
-    #[arg(value_parser = restart_lease, requires = "egress_gateway")]
+    #[arg(value_parser = parse_restart_lease, requires = "egress_gateway")]
     restart_lease: Duration,
     /// The UDP port of the VXLAN tunnel; it must be the same on all Nodes
     #[arg(long, env = "HOLDFAST_TUNNEL_PORT", value_name = "PORT", default_value_t = 8479)]
@@ -150,7 +150,7 @@ struct GatewayArgs {
     /// The fwmark bits that the agent may use: 3 to 8 contiguous bits. Three marks are reserved, plus one for each pool
     /// gateway
     #[arg(long, env = "HOLDFAST_MARK_MASK", value_name = "HEX", default_value = "0x7f")]
-    #[arg(value_parser = mark_mask, requires = "egress_gateway")]
+    #[arg(value_parser = parse_mark_mask, requires = "egress_gateway")]
     mark_mask: u32,
     /// The ID of the agent's first routing table; it uses at most one table per mark
     #[arg(long, env = "HOLDFAST_ROUTE_TABLE", value_name = "NUMBER", default_value_t = 7600)]
@@ -167,7 +167,7 @@ struct GatewayArgs {
 }
 
 impl GatewayArgs {
-    fn options(self) -> Option<GatewayOptions> {
+    fn into_options(self) -> Option<GatewayOptions> {
         self.egress_gateway.then_some(GatewayOptions {
             interface: self.egress_interface,
             route_link: self.egress_route_link,
@@ -187,12 +187,12 @@ impl GatewayArgs {
     }
 }
 
-fn check() -> impl TypedValueParser<Value = Check> {
+fn check_name_parser() -> impl TypedValueParser<Value = Check> {
     let named = |name: String| CHECKS.into_iter().find(|(known, _)| *known == name).expect("it is a possible value").1;
     PossibleValuesParser::new(CHECKS.map(|(name, _)| name)).map(named)
 }
 
-fn restart_lease(text: &str) -> Result<Duration, &'static str> {
+fn parse_restart_lease(text: &str) -> Result<Duration, &'static str> {
     let allowed = duration::parse(text).map(Duration::from_millis).filter(|it| *it <= holdfast_server::grpc::LEASE_MAX);
     allowed.ok_or("expected a duration from 0s to 10m")
 }
@@ -206,7 +206,7 @@ enum BadNetwork {
 }
 
 /// Reads a CIDR or a single IP. As in manifests, a CIDR with host bits stands for its network.
-fn network(text: &str) -> Result<IpNet, BadNetwork> {
+fn parse_cidr(text: &str) -> Result<IpNet, BadNetwork> {
     let (ip, length) = text.trim().split_once('/').map_or((text.trim(), None), |(ip, length)| (ip, Some(length)));
     let ip = address::parse(ip)?;
     let network = length.map_or(Some(ip.into()), |length| IpNet::new(ip, length.parse().ok()?).ok());
@@ -214,28 +214,29 @@ fn network(text: &str) -> Result<IpNet, BadNetwork> {
 }
 
 /// Reads a name that Linux allows for an interface (`dev_valid_name`).
-fn interface(text: &str) -> Result<String, &'static str> {
+fn parse_interface_name(text: &str) -> Result<String, &'static str> {
     let is_name = (1..=15).contains(&text.len()) && !text.contains(|c: char| c.is_whitespace() || "/:,*".contains(c));
     is_name.then(|| text.to_owned()).ok_or("expected the name of one interface, such as eth0")
 }
 
 /// Linux would take a `%` for a pattern, and give the new link another name.
-fn route_link(text: &str) -> Result<String, &'static str> {
+fn parse_route_link(text: &str) -> Result<String, &'static str> {
     if GatewayOptions::RESERVED_LINKS.contains(&text) {
         return Err("the agent uses this interface for another purpose; expected another name, such as egress0");
     }
-    let name = interface(text).ok().filter(|name| !name.contains('%') && !matches!(name.as_str(), "." | ".."));
+    let name =
+        parse_interface_name(text).ok().filter(|name| !name.contains('%') && !matches!(name.as_str(), "." | ".."));
     name.ok_or("expected the name of one interface, of at most 15 bytes, such as egress0")
 }
 
-fn mark_mask(text: &str) -> Result<u32, &'static str> {
+fn parse_mark_mask(text: &str) -> Result<u32, &'static str> {
     let mask = text.strip_prefix("0x").and_then(|digits| u32::from_str_radix(digits, 16).ok());
     let is_run = |mask: &u32| mask.leading_zeros() + mask.count_ones() + mask.trailing_zeros() == u32::BITS;
     let allowed = mask.filter(is_run).filter(|mask| (3..=8).contains(&mask.count_ones()));
     allowed.ok_or("expected 3 to 8 contiguous bits, such as 0x7f or 0x3c00")
 }
 
-fn add_wait(text: &str) -> Result<Duration, &'static str> {
+fn parse_add_wait(text: &str) -> Result<Duration, &'static str> {
     let allowed = duration::parse(text).filter(|millis| (5_000..=180_000).contains(millis));
     allowed.map(Duration::from_millis).ok_or("expected a duration from 5s to 3m")
 }
@@ -279,7 +280,7 @@ pub async fn run(args: AgentArgs) -> Result<(), Failure> {
         run_dir: args.run_dir,
         add_wait: args.add_wait,
         installation,
-        gateway: args.gateway.options(),
+        gateway: args.gateway.into_options(),
         metrics_listen: args.metrics_listen.map(|at| at.to_string()),
     };
     let stop = async move {

@@ -20,13 +20,13 @@ pub enum Failure {
     #[error("{}", escape::line(.0))]
     Refused(String),
     /// Several requests were refused.
-    #[error("{}", lines(.0))]
+    #[error("{}", join_escaped_lines(.0))]
     Refusals(Vec<String>),
     /// Manifests that cannot be read: nothing of them was applied.
-    #[error("{}\nnothing was applied", lines(.0))]
+    #[error("{}\nnothing was applied", join_escaped_lines(.0))]
     Manifests(Vec<Problem>),
     /// Manifests that contradict each other: nothing of them was applied.
-    #[error("{}\nnothing was applied", lines(.0))]
+    #[error("{}\nnothing was applied", join_escaped_lines(.0))]
     Objects(Vec<FieldProblem>),
     /// A result cannot be serialized in the requested format.
     #[error("{0}")]
@@ -96,7 +96,7 @@ impl From<ArchiveError> for Failure {
 }
 
 /// One line for each item.
-pub fn lines(problems: &[impl Display]) -> String {
+pub fn join_escaped_lines(problems: &[impl Display]) -> String {
     problems.iter().map(escape::line).collect::<Vec<_>>().join("\n")
 }
 

@@ -50,7 +50,7 @@ Exit codes:
 /// Lists the visible subcommands by task, and ends the help with these examples.
 ///
 /// Clap has no headings for subcommands, so the list is part of the help template.
-pub fn grouped(command: Command, examples: &'static str) -> Command {
+pub fn with_grouped_help(command: Command, examples: &'static str) -> Command {
     let (header, literal) = (*command.get_styles().get_header(), *command.get_styles().get_literal());
     let width = command.get_subcommands().map(|it| it.get_name().len()).max().unwrap_or_default();
     let mut template = String::from("{about-with-newline}\n{usage-heading} {usage}\n");

@@ -6,18 +6,18 @@
 //! | `dev` | three replicas in one process |
 //! | `certs` | the CA and the certificates |
 //! | `agent` | the flags of the node agent |
-//! | `line` | rules for all flags and variables, and tips for usage errors |
+//! | `command_line` | rules for all flags and variables, and tips for usage errors |
 //! | `help` | the top-level help, with subcommands grouped by task |
 //! | `plugin` | the binary as `kubectl holdfast` |
 //! | `failure` | errors and exit codes |
 
 mod agent;
 mod certs;
+mod command_line;
 mod commands;
 mod dev;
 mod failure;
 mod help;
-mod line;
 mod plugin;
 
 use std::process::ExitCode;
@@ -76,51 +76,51 @@ enum Verb {
 
 /// The clap command. Its help depends on whether the binary runs as `holdfast` or as the kubectl plugin.
 pub fn command() -> clap::Command {
-    let command = line::checked(Holdfast::command());
+    let command = command_line::checked(Holdfast::command());
     if plugin::is_plugin() {
-        help::grouped(plugin::for_kubectl(command, commands::EXPLAIN_USAGE), plugin::EXAMPLES)
+        help::with_grouped_help(plugin::adapt_help_for_kubectl(command, commands::EXPLAIN_USAGE), plugin::EXAMPLES)
     } else {
-        help::grouped(command, help::EXAMPLES)
+        help::with_grouped_help(command, help::EXAMPLES)
     }
 }
 
 /// Runs the subcommand. Without one, prints the long help.
 async fn run(verb: Option<Verb>) -> Result<(), Failure> {
     match verb {
-        None => commands::say(command().render_long_help()),
+        None => commands::print_lines(command().render_long_help()),
         Some(Verb::Serve(flags)) => Ok(serve::run(*flags).await?),
         Some(Verb::Agent(args)) => agent::run(*args).await,
         Some(Verb::Dev(args)) => dev::run(args).await,
         Some(Verb::Certs(args)) => certs::run(*args).await,
-        Some(Verb::Version) => commands::say(Holdfast::command().render_version().trim_end()),
+        Some(Verb::Version) => commands::print_lines(Holdfast::command().render_version().trim_end()),
         Some(Verb::Ask(verb)) => Box::pin(verb.run()).await,
         Some(Verb::Completion { shell }) => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Holdfast::command(), "holdfast", &mut script);
-            commands::say(String::from_utf8_lossy(&script).trim_end())
+            commands::print_lines(String::from_utf8_lossy(&script).trim_end())
         }
     }
 }
 
 /// Runs the command line of this process.
 pub fn main() -> ExitCode {
-    let read = Holdfast::from_arg_matches(&line::matches(command()));
-    let verb = read.unwrap_or_else(|error| line::exit(&error.format(&mut command()))).verb;
+    let read = Holdfast::from_arg_matches(&command_line::parse_args(command()));
+    let verb = read.unwrap_or_else(|error| command_line::exit_with_error(&error.format(&mut command()))).verb;
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
-        Err(error) => return ended(Err(Failure::from(error))),
+        Err(error) => return report_exit(Err(Failure::from(error))),
     };
     let result = runtime.block_on(run(verb));
     // Tasks in the background must not keep the process alive.
     runtime.shutdown_background();
-    ended(result)
+    report_exit(result)
 }
 
-fn ended(result: Result<(), Failure>) -> ExitCode {
+fn report_exit(result: Result<(), Failure>) -> ExitCode {
     match result {
         Ok(()) | Err(Failure::Closed) => ExitCode::SUCCESS,
         Err(failure) => {
-            commands::remarks(format_args!("{}: {failure}", plugin::typed()));
+            commands::eprint_lines(format_args!("{}: {failure}", plugin::command_name()));
             ExitCode::from(failure.exit_code())
         }
     }

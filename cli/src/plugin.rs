@@ -6,9 +6,9 @@ use clap::Command;
 use clap::builder::StyledStr;
 
 /// The name of the file that kubectl runs for `kubectl holdfast`.
-const FILE: &str = "kubectl-holdfast";
+const PLUGIN_FILE: &str = "kubectl-holdfast";
 /// The plugin's command name.
-const TYPED: &str = "kubectl holdfast";
+const PLUGIN_COMMAND: &str = "kubectl holdfast";
 
 /// The examples of the plugin's top-level help.
 pub const EXAMPLES: &str = "\
@@ -24,57 +24,57 @@ The plugin queries the controller in your kubeconfig's cluster, unless --endpoin
 /// Whether this process was started as the plugin.
 pub fn is_plugin() -> bool {
     let started = std::env::args_os().next();
-    started.is_some_and(|path| Path::new(&path).file_stem().is_some_and(|name| name == FILE))
+    started.is_some_and(|path| Path::new(&path).file_stem().is_some_and(|name| name == PLUGIN_FILE))
 }
 
 /// The command name for messages: `holdfast` or `kubectl holdfast`.
-pub fn typed() -> &'static str {
-    if is_plugin() { TYPED } else { "holdfast" }
+pub fn command_name() -> &'static str {
+    if is_plugin() { PLUGIN_COMMAND } else { "holdfast" }
 }
 
 /// Adapts the help to the plugin. `explain` is the usage of that subcommand, which cannot be read back from clap.
-pub fn for_kubectl(command: Command, explain: &str) -> Command {
+pub fn adapt_help_for_kubectl(command: Command, explain: &str) -> Command {
     let hidden = |verb: Command| verb.hide(true);
-    let command = renamed(command).bin_name(TYPED);
+    let command = rename_in_help(command).bin_name(PLUGIN_COMMAND);
     // The first two run replicas on this machine. The scripts complete another name.
     let command = ["serve", "dev", "completion"].iter().fold(command, |it, verb| it.mut_subcommand(verb, hidden));
-    command.mut_subcommand("explain", |verb| verb.override_usage(format!("{TYPED} {explain}")))
+    command.mut_subcommand("explain", |verb| verb.override_usage(format!("{PLUGIN_COMMAND} {explain}")))
 }
 
 /// Replaces the binary's name in the help of a command and of all its subcommands.
-fn renamed(mut command: Command) -> Command {
-    if let Some(text) = command.get_long_about().map(new_name) {
+fn rename_in_help(mut command: Command) -> Command {
+    if let Some(text) = command.get_long_about().map(replace_command_name) {
         command = command.long_about(text);
     }
-    if let Some(text) = command.get_after_help().map(new_name) {
+    if let Some(text) = command.get_after_help().map(replace_command_name) {
         command = command.after_help(text);
     }
-    if let Some(text) = command.get_after_long_help().map(new_name) {
+    if let Some(text) = command.get_after_long_help().map(replace_command_name) {
         command = command.after_long_help(text);
     }
     let command = command.mut_args(|mut argument| {
-        if let Some(text) = argument.get_help().map(new_name) {
+        if let Some(text) = argument.get_help().map(replace_command_name) {
             argument = argument.help(text);
         }
-        if let Some(text) = argument.get_long_help().map(new_name) {
+        if let Some(text) = argument.get_long_help().map(replace_command_name) {
             argument = argument.long_help(text);
         }
         argument
     });
-    command.mut_subcommands(renamed)
+    command.mut_subcommands(rename_in_help)
 }
 
 /// Replaces `holdfast` where it starts a word, and not at the end of a path such as `/var/lib/holdfast`.
-fn new_name(text: &StyledStr) -> String {
+fn replace_command_name(text: &StyledStr) -> String {
     let starts = [' ', '\n', '`', '('];
-    starts
-        .iter()
-        .fold(text.to_string(), |text, start| text.replace(&format!("{start}holdfast "), &format!("{start}{TYPED} ")))
+    starts.iter().fold(text.to_string(), |text, start| {
+        text.replace(&format!("{start}holdfast "), &format!("{start}{PLUGIN_COMMAND} "))
+    })
 }
 
 #[test]
 fn commands_are_renamed_and_paths_are_not() {
     let text = StyledStr::from("  holdfast recover --data-dir /var/lib/holdfast --name a, then `holdfast status`");
     let expected = "  kubectl holdfast recover --data-dir /var/lib/holdfast --name a, then `kubectl holdfast status`";
-    assert_eq!(new_name(&text), expected);
+    assert_eq!(replace_command_name(&text), expected);
 }

@@ -21,7 +21,7 @@ pub struct Exit {
     pub address: IpAddr,
     pub node: Name,
     /// Whether that Node already hosts the IP.
-    pub realised: bool,
+    pub is_hosted: bool,
     /// The ports for connections beyond a Pod's block. With 0, the Egress keeps its source ports.
     pub shared_block: u32,
 }
@@ -34,7 +34,7 @@ pub struct Balancer {
     /// The zone of each Node.
     pub zones: HashMap<Name, Name>,
     /// The Nodes whose agents preserve all source ports.
-    pub keeping_nodes: HashSet<Name>,
+    pub port_preserving_nodes: HashSet<Name>,
     /// The Pods of each egress IP. Static Egresses that share an IP thus share its ports.
     users: HashMap<IpAddr, Users>,
 }
@@ -62,14 +62,14 @@ impl Balancer {
         self.sources.get(egress).map_or(&[][..], Vec::as_slice)
     }
 
-    pub fn balance(&self, egress: &Name) -> Balance {
+    pub fn balance_mode(&self, egress: &Name) -> Balance {
         self.balances.get(egress).copied().unwrap_or_default()
     }
 
     /// `None` if no address of the Pod's family is available.
-    pub fn choose(&self, Demand { egress, pod, node, source, may_move }: Demand) -> Option<&Exit> {
+    pub fn choose_exit(&self, Demand { egress, pod, node, source, may_move }: Demand) -> Option<&Exit> {
         let exits = || self.exits(egress).iter().filter(move |it| it.address.is_ipv4() == pod.is_ipv4());
-        let zone = match self.balance(egress) {
+        let zone = match self.balance_mode(egress) {
             Balance::First => return exits().next(),
             Balance::Spread => None,
             Balance::Zone => self.zones.get(node),
@@ -77,33 +77,33 @@ impl Balancer {
         let is_near = |exit: &Exit| zone.is_none() || self.zones.get(&exit.node) == zone;
         let load = |exit: &Exit| self.users.get(&exit.address).map_or(0, |it| it.count);
         // An address that no Node hosts yet has few Pods, and would otherwise get all new ones.
-        let best = exits().min_by_key(|it| (!is_near(it), !it.realised, load(it)))?;
+        let best = exits().min_by_key(|it| (!is_near(it), !it.is_hosted, load(it)))?;
         let Some(own) = exits().find(|it| Some(it.address) == source) else { return Some(best) };
         // A Pod does not return to its zone before traffic passes there.
-        let returns = !is_near(own) && is_near(best) && best.realised;
+        let returns = !is_near(own) && is_near(best) && best.is_hosted;
         let evens = may_move && is_near(own) == is_near(best) && load(own) > load(best) + 1;
         Some(if returns || evens { best } else { own })
     }
 
     /// Adds a Pod to an egress IP, with its previous port block if that is free. Returns the Pod whose block was halved
     /// to make room.
-    pub fn join(&mut self, source: IpAddr, pod: IpAddr, former_block: u32) -> Option<IpAddr> {
+    pub fn add_pod(&mut self, source: IpAddr, pod: IpAddr, previous_block: u32) -> Option<IpAddr> {
         let Users { count, blocks } = self.users.entry(source).or_default();
         *count += 1;
-        if blocks.claim(pod, former_block) { None } else { blocks.take(pod) }
+        if blocks.claim_block(pod, previous_block) { None } else { blocks.allocate_block(pod) }
     }
 
-    pub fn leave(&mut self, source: IpAddr, pod: IpAddr) {
+    pub fn remove_pod(&mut self, source: IpAddr, pod: IpAddr) {
         let Entry::Occupied(mut users) = self.users.entry(source) else { return };
         users.get_mut().count -= 1;
-        users.get_mut().blocks.release(pod);
+        users.get_mut().blocks.release_block(pod);
         if users.get().count == 0 {
             users.remove();
         }
     }
 
     /// Returns 0 if the Pod has no block.
-    pub fn block(&self, source: IpAddr, pod: IpAddr) -> u32 {
-        self.users.get(&source).and_then(|it| it.blocks.of(pod)).unwrap_or(0)
+    pub fn port_block(&self, source: IpAddr, pod: IpAddr) -> u32 {
+        self.users.get(&source).and_then(|it| it.blocks.block_of(pod)).unwrap_or(0)
     }
 }

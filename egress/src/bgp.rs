@@ -37,19 +37,19 @@ impl Bgp {
     pub fn set_speaker(&mut self, node: &Name, config: Option<SpeakerConfig>) {
         self.speakers.remove(node);
         self.speakers.extend(config.map(|it| (node.clone(), it)));
-        self.forget_sent(node);
+        self.mark_unsent(node);
     }
 
     /// A Node's configuration, if it is known and has not been sent on its stream yet.
-    pub fn unsent(&self, node: &Name) -> Option<v1::BgpConfig> {
-        if self.sent.contains(node) { None } else { self.speakers.get(node).cloned().map(message) }
+    pub fn unsent_config(&self, node: &Name) -> Option<v1::BgpConfig> {
+        if self.sent.contains(node) { None } else { self.speakers.get(node).cloned().map(to_bgp_config) }
     }
 
-    pub fn note_sent(&mut self, node: &Name) {
+    pub fn mark_sent(&mut self, node: &Name) {
         self.sent.insert(node.clone());
     }
 
-    pub fn forget_sent(&mut self, node: &Name) {
+    pub fn mark_unsent(&mut self, node: &Name) {
         self.sent.remove(node);
     }
 
@@ -61,14 +61,15 @@ impl Bgp {
         } else {
             self.peers.insert(node.clone(), std::mem::take(&mut health.bgp_peers));
         }
-        let is_news = self.routed.get(node).map_or(!health.routed_pools.is_empty(), |it| *it != health.routed_pools);
-        if is_news {
-            self.put_routed(node, health.routed_pools.clone());
+        let has_changed =
+            self.routed.get(node).map_or(!health.routed_pools.is_empty(), |it| *it != health.routed_pools);
+        if has_changed {
+            self.set_routed_pools(node, health.routed_pools.clone());
         }
-        is_news
+        has_changed
     }
 
-    fn put_routed(&mut self, node: &Name, pools: Vec<String>) {
+    fn set_routed_pools(&mut self, node: &Name, pools: Vec<String>) {
         for pool in self.routed.remove(node).into_iter().flatten() {
             self.routed_counts.entry(pool.into()).and_modify(|count| *count -= 1);
         }
@@ -88,19 +89,19 @@ impl Bgp {
     }
 
     /// Forgets the sessions of lost agents, and updates the metrics. Returns whether the routed pools may have changed.
-    pub fn review(&mut self, decided: &Placements, is_reporting: impl Fn(&Name) -> bool) -> bool {
+    pub fn prune_lost_nodes(&mut self, placements: &Placements, is_reporting: impl Fn(&Name) -> bool) -> bool {
         self.peers.retain(|node, _| is_reporting(node));
         let count =
             |is_up: bool| self.peers.values().flatten().map(|it| i64::from(is_established(it) == is_up)).sum::<i64>();
-        self.metrics.count_bgp_peers(count(true), count(false));
+        self.metrics.set_bgp_peer_gauges(count(true), count(false));
         // The report of a deleted Node counts until an existing Node reports.
-        let is_deleted = |node: &&Name| !is_reporting(node) && !decided.nodes.contains_key(*node);
+        let is_deleted = |node: &&Name| !is_reporting(node) && !placements.nodes.contains_key(*node);
         let deleted: Vec<Name> = self.routed.keys().filter(is_deleted).cloned().collect();
-        if deleted.is_empty() || !decided.nodes.keys().any(is_reporting) {
+        if deleted.is_empty() || !placements.nodes.keys().any(is_reporting) {
             return false;
         }
         for node in &deleted {
-            self.put_routed(node, Vec::new());
+            self.set_routed_pools(node, Vec::new());
         }
         true
     }
@@ -117,7 +118,7 @@ impl Bgp {
     }
 
     /// Adds each Node's policy and sessions, and their warnings.
-    pub fn describe(&self, sessions: &mut [v1::NodeSession]) {
+    pub fn annotate_sessions(&self, sessions: &mut [v1::NodeSession]) {
         for session in sessions {
             if let Some(SpeakerConfig::On { policy, .. }) = self.speakers.get(session.node.as_str()) {
                 session.bgp_policy = policy.to_string();
@@ -128,10 +129,12 @@ impl Bgp {
     }
 
     /// Adds the BGP state to each path that uses a routed IP.
-    pub fn explain(&self, mut pod: v1::PodEgress, decided: &Placements) -> v1::PodEgress {
+    pub fn annotate_paths(&self, mut pod: v1::PodEgress, placements: &Placements) -> v1::PodEgress {
         for path in &mut pod.paths {
             let node = path.egress_node.as_str();
-            let Some(item) = decided.addresses.iter().find(|it| it.assignment.address == path.source) else { continue };
+            let Some(item) = placements.addresses.iter().find(|it| it.assignment.address == path.source) else {
+                continue;
+            };
             let mut routed = self.routed.get(node).into_iter().flatten();
             if !routed.any(|pool| item.pool.as_deref() == Some(pool.as_str())) {
                 continue;
@@ -151,7 +154,7 @@ impl Bgp {
 /// Resets the gauges, because only the leader knows the BGP sessions.
 impl Drop for Bgp {
     fn drop(&mut self) {
-        self.metrics.count_bgp_peers(0, 0);
+        self.metrics.set_bgp_peer_gauges(0, 0);
     }
 }
 
@@ -174,7 +177,7 @@ fn describe_fault(peer: &v1::BgpPeerStatus) -> Option<String> {
     Some(format!("BGP peer {address} (AS {asn}) {fault}"))
 }
 
-fn message(config: SpeakerConfig) -> v1::BgpConfig {
+fn to_bgp_config(config: SpeakerConfig) -> v1::BgpConfig {
     let SpeakerConfig::On { policy, local_asn, router_id, peers } = config else { return v1::BgpConfig::default() };
     let peer = |it: BgpPeer| v1::bgp_config::Peer {
         address: it.address.to_string(),

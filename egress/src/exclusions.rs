@@ -10,72 +10,76 @@ use std::time::Instant;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::session::PutExclusions;
 
-use crate::features::Needs;
+use crate::features::RequiredFeatures;
 use crate::health::Health;
 use crate::lease::Agent;
 use crate::placements::{Place, Placements, Pool};
 
 /// The exclusion rows that differ from the ledger's.
-pub fn changes(
-    decided: &Placements,
+pub fn compute_changes(
+    placements: &Placements,
     agents: &BTreeMap<Name, Agent>,
     health: &Health,
-    needs: &Needs,
+    needs: &RequiredFeatures,
     now: Instant,
 ) -> Vec<(Name, BTreeSet<Name>)> {
-    let mut wanted: BTreeMap<_, _> = decided.exclusions.keys().map(|node| (node.clone(), BTreeSet::new())).collect();
+    let mut wanted: BTreeMap<_, _> = placements.exclusions.keys().map(|node| (node.clone(), BTreeSet::new())).collect();
     let mut loads = BTreeMap::<&Name, usize>::new();
-    for item in &decided.addresses {
+    for item in &placements.addresses {
         if let Place::On(node) = &item.place {
             *loads.entry(node).or_default() += 1;
         }
     }
-    for pool in &decided.pools {
-        let barred = needs.barred(pool, decided, agents, |node| health.of(node).is_some());
-        for node in excluded(pool, decided, agents, health, &barred, &mut loads, now).into_iter().chain(barred) {
+    for pool in &placements.pools {
+        let unsupported =
+            needs.find_unsupported_nodes(pool, placements, agents, |node| health.latest_report(node).is_some());
+        for node in select_excluded_nodes(pool, placements, agents, health, &unsupported, &mut loads, now)
+            .into_iter()
+            .chain(unsupported)
+        {
             let pools = wanted.entry(node.clone()).or_default();
             pools.extend((pools.len() < PutExclusions::POOLS_MAX).then(|| pool.name.clone()));
         }
     }
-    wanted.retain(|node, pools| decided.exclusions.get(node) != Some(pools));
+    wanted.retain(|node, pools| placements.exclusions.get(node) != Some(pools));
     wanted.into_iter().take(PutExclusions::MAX).collect()
 }
 
-fn excluded<'a>(
+fn select_excluded_nodes<'a>(
     pool: &Pool,
-    decided: &'a Placements,
+    placements: &'a Placements,
     agents: &BTreeMap<Name, Agent>,
     health: &Health,
-    barred: &BTreeSet<&Name>,
+    unsupported: &BTreeSet<&Name>,
     loads: &mut BTreeMap<&'a Name, usize>,
     now: Instant,
 ) -> Vec<&'a Name> {
-    let (mut unfit, mut cordoned, mut others) = (Vec::new(), Vec::new(), Vec::new());
-    for (node, host) in decided.nodes.iter().filter(|(_, it)| !it.is_drained && pool.selector.matches(&it.labels)) {
-        let Some(agent) = agents.get(node).filter(|agent| agent.may_host_ips() && !barred.contains(node)) else {
+    let (mut faulty, mut cordoned, mut others) = (Vec::new(), Vec::new(), Vec::new());
+    for (node, host) in placements.nodes.iter().filter(|(_, it)| !it.is_drained && pool.selector.matches(&it.labels)) {
+        let Some(agent) = agents.get(node).filter(|agent| agent.may_host_ips() && !unsupported.contains(node)) else {
             continue;
         };
-        let was_excluded = || decided.exclusions.get(node).is_some_and(|it| it.contains(&pool.name));
+        let was_excluded = || placements.exclusions.get(node).is_some_and(|it| it.contains(&pool.name));
         // An agent that restarts has not checked its Node yet.
-        let is_unfit = match health.of(node) {
-            Some(_) => health.why_unfit(node, &pool.name, now).is_some(),
+        let is_faulty = match health.latest_report(node) {
+            Some(_) => health.find_pool_fault(node, &pool.name, now).is_some(),
             None => !host.is_cordoned && !agent.is_of_earlier_release() && was_excluded(),
         };
-        match (is_unfit, host.is_cordoned) {
-            (true, _) => unfit.push(node),
+        match (is_faulty, host.is_cordoned) {
+            (true, _) => faulty.push(node),
             (false, true) => cordoned.push(node),
             (false, false) if agent.accepts_new_ips() => others.push((node, host.capacity)),
             (false, false) => {}
         }
     }
     if others.is_empty() {
-        return if cordoned.is_empty() { Vec::new() } else { unfit };
+        return if cordoned.is_empty() { Vec::new() } else { faulty };
     }
     let needs_room = |place: &Place| match place {
-        Place::On(node) => cordoned.contains(&node) || unfit.contains(&node),
+        Place::On(node) => cordoned.contains(&node) || faulty.contains(&node),
         place => matches!(place, Place::Nowhere),
     };
-    let needed = decided.addresses.iter().filter(|it| it.pool.as_ref() == Some(&pool.name) && needs_room(&it.place));
+    let needed = placements.addresses.iter().filter(|it| it.pool.as_ref() == Some(&pool.name) && needs_room(&it.place));
     let room = |(node, capacity): &(&'a Name, usize)| {
         repeat_n(*node, capacity.saturating_sub(loads.get(node).copied().unwrap_or(0)))
     };
@@ -86,7 +90,7 @@ fn excluded<'a>(
         for node in slots {
             *loads.entry(node).or_default() += 1;
         }
-        unfit.append(&mut cordoned);
+        faulty.append(&mut cordoned);
     }
-    unfit
+    faulty
 }

@@ -16,14 +16,14 @@ use ipnet::IpNet;
 use crate::health::Health;
 use crate::lease::Agent;
 use crate::placements::{Host, Placements};
-use crate::routes::{Routes, too_old};
+use crate::routes::{Routes, describe_old_agent};
 use crate::status::AddressStates;
 use crate::traffic::Traffic;
 
 /// The leader's state that an explanation needs.
 pub struct Explainer<'a> {
     pub cluster: &'a Cluster,
-    pub decided: &'a Placements,
+    pub placements: &'a Placements,
     pub agents: &'a BTreeMap<Name, Agent>,
     pub routes: &'a Routes,
     pub health: &'a Health,
@@ -33,9 +33,10 @@ pub struct Explainer<'a> {
 }
 
 impl Explainer<'_> {
-    pub fn pod(&self, pod: &PodSelection, destination: Option<IpAddr>) -> v1::PodEgress {
+    pub fn explain_pod(&self, pod: &PodSelection, destination: Option<IpAddr>) -> v1::PodEgress {
         let addresses = pod.addresses.iter().filter(|it| destination.is_none_or(|to| to.is_ipv4() == it.is_ipv4()));
-        let paths: Vec<v1::EgressPath> = addresses.flat_map(|address| self.paths(pod, *address, destination)).collect();
+        let paths: Vec<v1::EgressPath> =
+            addresses.flat_map(|address| self.explain_paths(pod, *address, destination)).collect();
         let egress = match paths.first().filter(|_| destination.is_some()) {
             Some(path) => path.egress.clone(),
             None => pod.egress.as_deref().unwrap_or_default().to_owned(),
@@ -44,7 +45,7 @@ impl Explainer<'_> {
     }
 
     /// The path to a destination, or else the default path and then those for particular destinations.
-    fn paths(&self, pod: &PodSelection, address: IpAddr, destination: Option<IpAddr>) -> Vec<v1::EgressPath> {
+    fn explain_paths(&self, pod: &PodSelection, address: IpAddr, destination: Option<IpAddr>) -> Vec<v1::EgressPath> {
         // The bridge may know a Pod a moment before the routes do.
         let egress = pod.egress.as_deref().unwrap_or_default().to_owned();
         let v1::PodRoute {
@@ -57,7 +58,7 @@ impl Explainer<'_> {
             shared_block,
             by_destination,
             ..
-        } = self.routes.route(address).unwrap_or_else(|| v1::PodRoute { egress, ..v1::PodRoute::default() });
+        } = self.routes.build_route(address).unwrap_or_else(|| v1::PodRoute { egress, ..v1::PodRoute::default() });
         let default = v1::DestinationRoute {
             destinations: Vec::new(),
             egress,
@@ -73,10 +74,10 @@ impl Explainer<'_> {
         };
         // An old agent drops a selected Pod's traffic even to destinations that have no Egress.
         let is_dropped = selected && self.routes.has_old_agent(&pod.node);
-        routes.into_iter().map(|route| self.path(pod, address, route, is_dropped, destination)).collect()
+        routes.into_iter().map(|route| self.explain_path(pod, address, route, is_dropped, destination)).collect()
     }
 
-    fn path(
+    fn explain_path(
         &self,
         pod: &PodSelection,
         address: IpAddr,
@@ -86,16 +87,16 @@ impl Explainer<'_> {
     ) -> v1::EgressPath {
         let (node, egress_node) = (&pod.node, route.egress_node.as_str());
         let egress = (!route.egress.is_empty()).then(|| Name::from(route.egress.as_str()));
-        let exempt = destination.and_then(|to| self.exemption(node, address, to));
+        let exempt = destination.and_then(|to| self.find_exemption(node, address, to));
         let rule = match self.has_rule(node, address) {
             Some(true) => "yes",
             Some(false) => "pending",
             None => "unknown",
         };
-        let tunnel = match self.health.of(node) {
+        let tunnel = match self.health.latest_report(node) {
             _ if exempt.is_some() || egress_node.is_empty() || egress_node == &**node => "unused",
             Some(health) if health.reached.iter().any(|it| it == egress_node) => "up",
-            _ if self.health.unreached(node, self.now).contains(&egress_node) => "down",
+            _ if self.health.unreachable_peers(node, self.now).contains(&egress_node) => "down",
             _ => "unknown",
         };
         let family = if address.is_ipv4() { "IPv4" } else { "IPv6" };
@@ -107,20 +108,20 @@ impl Explainer<'_> {
                 "No Egress selects the Pod, so the CNI decides the source IP.".to_owned()
             }
             _ if exempt.is_some() => "The destination is exempt, so the CNI decides the source IP.".to_owned(),
-            (None, _) if is_dropped => format!("Traffic is dropped: {}.", too_old(node)),
+            (None, _) if is_dropped => format!("Traffic is dropped: {}.", describe_old_agent(node)),
             (None, _) => "No Egress applies to this traffic, so the CNI decides the source IP.".to_owned(),
             _ if !self.routes.is_connected(node) => {
                 format!(
                     "The agent on Node {node} is not connected. The Egress applies only if its rules are still there."
                 )
             }
-            (Some(egress), Err(_)) => match self.routes.too_old(egress, Some(address)) {
+            (Some(egress), Err(_)) => match self.routes.explain_old_agent_drop(egress, Some(address)) {
                 Some(why) => format!("Traffic is dropped: {why}."),
                 None => format!(
                     "Traffic is dropped: Egress {egress} has no {family} address on a Node. See `holdfast egress list`."
                 ),
             },
-            (Some(egress), Ok(source)) => match self.states.realised(egress, source) {
+            (Some(egress), Ok(source)) => match self.states.realised_state(egress, source) {
                 Some(Realised::On(host)) if self.has_rule(&host, address) == Some(false) => {
                     format!("The Egress Node {host} has not confirmed its rule for this Pod yet.")
                 }
@@ -128,7 +129,10 @@ impl Explainer<'_> {
                     format!("The agent on Node {node} is too old to confirm that it applies SNAT to {source}.")
                 }
                 Some(Realised::On(_)) => {
-                    format!("SNAT to {source} on Node {egress_node}.{}", self.balance(egress, node, egress_node))
+                    format!(
+                        "SNAT to {source} on Node {egress_node}.{}",
+                        self.explain_balance(egress, node, egress_node)
+                    )
                 }
                 Some(Realised::Impaired(_, why)) => format!("SNAT to {source}, but traffic may be lost: {why}."),
                 Some(Realised::Pending(why) | Realised::Blocked(why)) => format!("Traffic is dropped for now: {why}."),
@@ -187,9 +191,9 @@ impl Explainer<'_> {
     }
 
     /// A sentence on how the egress IP was chosen, with a leading space. Empty for the default mode.
-    fn balance(&self, egress: &Name, node: &str, egress_node: &str) -> String {
-        let zone = |node: &str| self.decided.nodes.get(node).and_then(Host::zone);
-        match (self.decided.steering.get(egress).map(|it| it.balance).unwrap_or_default(), zone(node)) {
+    fn explain_balance(&self, egress: &Name, node: &str, egress_node: &str) -> String {
+        let zone = |node: &str| self.placements.nodes.get(node).and_then(Host::zone);
+        match (self.placements.steering.get(egress).map(|it| it.balance).unwrap_or_default(), zone(node)) {
             (Balance::First, _) => String::new(),
             (Balance::Spread, _) => {
                 " With holdfast.dev/balance=spread, the Pod keeps this IP while it is available.".to_owned()
@@ -205,7 +209,7 @@ impl Explainer<'_> {
     }
 
     /// The reason why no Egress applies to a destination. The agent's `Plan::internal` has the same networks.
-    fn exemption(&self, node: &str, pod: IpAddr, to: IpAddr) -> Option<String> {
+    fn find_exemption(&self, node: &str, pod: IpAddr, to: IpAddr) -> Option<String> {
         let is_on_link = match to {
             IpAddr::V4(to) => to.is_link_local() || to >= Ipv4Addr::new(224, 0, 0, 0),
             IpAddr::V6(to) => to.is_unicast_link_local() || to.is_multicast(),
@@ -213,13 +217,13 @@ impl Explainer<'_> {
         let within = |networks: &[IpNet]| networks.iter().copied().find(|it| it.contains(&to));
         let reported = |list: fn(&v1::NodeHealth) -> &Vec<String>| {
             self.health
-                .of(node)
+                .latest_report(node)
                 .into_iter()
                 .flat_map(list)
                 .filter_map(|it| it.parse().ok())
                 .find(|it: &IpNet| it.contains(&to))
         };
-        let is_bridged = self.health.of(node).is_some_and(|it| it.bridged_pods.contains(&pod.to_string()));
+        let is_bridged = self.health.latest_report(node).is_some_and(|it| it.bridged_pods.contains(&pod.to_string()));
         let reasons = [
             is_on_link.then(|| "a link-local, multicast or broadcast address".to_owned()),
             within(&self.cluster.services).map(|it| {
@@ -231,7 +235,7 @@ impl Explainer<'_> {
                 .find(|(_, it)| it.addresses.contains(&to))
                 .map(|(name, _)| format!("an address of Node {name}")),
             within(&self.cluster.networks).map(|it| format!("in the Pod CIDR {it}")),
-            self.decided.ranges.iter().find(|(_, it)| it.contains(&to)).map(|(pool, _)| match pool.kind {
+            self.placements.ranges.iter().find(|(_, it)| it.contains(&to)).map(|(pool, _)| match pool.kind {
                 PoolKind::IpPool => format!("in a range of {pool}, so it counts as a Pod IP"),
                 PoolKind::ExternalIpPool => {
                     format!("in a range of {pool}, so it counts as an Egress IP, even if it is unused")

@@ -42,26 +42,26 @@ impl fmt::Display for Feature {
 }
 
 /// For each ExternalIPPool that needs such features, the newest of them.
-pub struct Needs(BTreeMap<Name, Feature>);
+pub struct RequiredFeatures(BTreeMap<Name, Feature>);
 
-impl FromIterator<(Name, Feature)> for Needs {
-    fn from_iter<T: IntoIterator<Item = (Name, Feature)>>(pools: T) -> Needs {
-        Needs(pools.into_iter().collect())
+impl FromIterator<(Name, Feature)> for RequiredFeatures {
+    fn from_iter<T: IntoIterator<Item = (Name, Feature)>>(pools: T) -> RequiredFeatures {
+        RequiredFeatures(pools.into_iter().collect())
     }
 }
 
-impl Needs {
+impl RequiredFeatures {
     /// The Nodes to exclude from a pool. Only newer agents report their Node's health.
-    pub fn barred<'a>(
+    pub fn find_unsupported_nodes<'a>(
         &self,
         pool: &Pool,
-        decided: &'a Placements,
+        placements: &'a Placements,
         agents: &BTreeMap<Name, Agent>,
         has_health: impl Fn(&Name) -> bool,
     ) -> BTreeSet<&'a Name> {
         let Some(feature) = self.0.get(&pool.name) else { return BTreeSet::new() };
         // Only one Node may have reported the pool as routed. That must not move an IP off a Node where it works.
-        let of_pool = decided.addresses.iter().filter(|it| it.pool.as_ref() == Some(&pool.name));
+        let of_pool = placements.addresses.iter().filter(|it| it.pool.as_ref() == Some(&pool.name));
         let hosts: BTreeSet<&Name> = of_pool
             .filter_map(|it| match (&it.place, feature) {
                 (Place::On(node), Feature::RoutedIps) => {
@@ -70,22 +70,29 @@ impl Needs {
                 _ => None,
             })
             .collect();
-        let is_barred = |node: &Name| {
+        let is_unsupported = |node: &Name| {
             // Between two streams the agent's release is unknown, so an exclusion lasts until a newer agent reports.
-            let stays = || !has_health(node) && decided.exclusions.get(node).is_some_and(|it| it.contains(&pool.name));
+            let stays =
+                || !has_health(node) && placements.exclusions.get(node).is_some_and(|it| it.contains(&pool.name));
             (agents.get(node).is_some_and(|it| feature.is_missing_in(it)) && !hosts.contains(node)) || stays()
         };
-        let barred = decided.nodes.iter().filter(|(node, host)| is_barred(node) && pool.selector.matches(&host.labels));
-        barred.map(|(node, _)| node).collect()
+        let unsupported =
+            placements.nodes.iter().filter(|(node, host)| is_unsupported(node) && pool.selector.matches(&host.labels));
+        unsupported.map(|(node, _)| node).collect()
     }
 
     /// Adds the old agents' Nodes to the state of each IP that is unplaced, or blocked on one of them.
-    pub fn explain(&self, decided: &Placements, agents: &BTreeMap<Name, Agent>, states: &mut [AddressState]) {
-        for (pool, feature, nodes) in self.old_agents(decided, agents) {
+    pub fn annotate_states(
+        &self,
+        placements: &Placements,
+        agents: &BTreeMap<Name, Agent>,
+        states: &mut [AddressState],
+    ) {
+        for (pool, feature, nodes) in self.find_old_agents(placements, agents) {
             let mut named: Vec<String> = nodes.iter().take(NAMED_MAX).map(ToString::to_string).collect();
             named.extend((nodes.len() > NAMED_MAX).then(|| format!("and {} more", nodes.len() - NAMED_MAX)));
             let why = format!("pool {pool} needs {feature}: upgrade the agent on {}", named.join(", "));
-            let items = decided.addresses.iter().zip(&mut *states).filter(|(it, _)| it.pool.as_ref() == Some(pool));
+            let items = placements.addresses.iter().zip(&mut *states).filter(|(it, _)| it.pool.as_ref() == Some(pool));
             for (item, state) in items {
                 let text = match (&item.place, &*state) {
                     (_, AddressState::Unplaced) => format!("no Node is eligible: {why}"),
@@ -100,8 +107,13 @@ impl Needs {
     }
 
     /// Adds a warning to the session of each old agent.
-    pub fn describe(&self, decided: &Placements, agents: &BTreeMap<Name, Agent>, sessions: &mut [v1::NodeSession]) {
-        for (pool, feature, nodes) in self.old_agents(decided, agents) {
+    pub fn annotate_sessions(
+        &self,
+        placements: &Placements,
+        agents: &BTreeMap<Name, Agent>,
+        sessions: &mut [v1::NodeSession],
+    ) {
+        for (pool, feature, nodes) in self.find_old_agents(placements, agents) {
             for session in sessions.iter_mut().filter(|it| nodes.contains(&Name::from(it.node.as_str()))) {
                 let warning = format!("cannot host Egress IPs of pool {pool}: its agent is too old for {feature}");
                 session.warnings.push(warning);
@@ -110,9 +122,9 @@ impl Needs {
     }
 
     /// Each pool that needs a feature and selects Nodes whose agent is known to lack it, with these Nodes.
-    fn old_agents<'a>(
+    fn find_old_agents<'a>(
         &self,
-        decided: &'a Placements,
+        placements: &'a Placements,
         agents: &'a BTreeMap<Name, Agent>,
     ) -> Vec<(&'a Name, Feature, BTreeSet<&'a Name>)> {
         if self.0.is_empty() {
@@ -121,7 +133,8 @@ impl Needs {
         let old: Vec<_> = agents.iter().filter(|(_, it)| it.is_of_earlier_release() || it.ignores_vlans).collect();
         let of_pool = |pool: &'a Pool| {
             let feature = *self.0.get(&pool.name)?;
-            let is_selected = |node: &Name| decided.nodes.get(node).is_some_and(|it| pool.selector.matches(&it.labels));
+            let is_selected =
+                |node: &Name| placements.nodes.get(node).is_some_and(|it| pool.selector.matches(&it.labels));
             let nodes: BTreeSet<&Name> = old
                 .iter()
                 .filter(|(node, it)| feature.is_missing_in(it) && is_selected(node))
@@ -129,6 +142,6 @@ impl Needs {
                 .collect();
             (!nodes.is_empty()).then_some((&pool.name, feature, nodes))
         };
-        decided.pools.iter().filter_map(of_pool).collect()
+        placements.pools.iter().filter_map(of_pool).collect()
     }
 }

@@ -7,19 +7,19 @@ use prometheus_client::registry::Registry;
 use tokio::sync::{Mutex, watch};
 use tracing::warn;
 
+use crate::lag_monitor::LagMonitor;
 use crate::metrics::Metrics;
 use crate::options::GatewayOptions;
-use crate::pulses::Pulses;
 
 /// The Egress gateway of a replica, over all terms.
 pub struct Gateway {
     pub(super) options: GatewayOptions,
     /// State shared with the Kubernetes bridge.
     pub view: Arc<GatewayView>,
-    pub(super) pulses: Pulses,
+    pub(super) lag_monitor: LagMonitor,
     pub(super) metrics: Metrics,
     /// Held by a term's coordinator, whose thread may finish a turn after the term has ended.
-    pub(super) coordinating: Mutex<()>,
+    pub(super) coordinator_lock: Mutex<()>,
     failover_blocker: watch::Sender<Option<String>>,
 }
 
@@ -27,12 +27,12 @@ impl Gateway {
     /// Creates a gateway that is idle until it is passed to a server and its replica becomes the leader.
     pub fn new(options: GatewayOptions) -> Gateway {
         let (view, pulses, metrics, coordinating, failover_blocker) = Default::default();
-        Gateway { options, view, pulses, metrics, coordinating, failover_blocker }
+        Gateway { options, view, lag_monitor: pulses, metrics, coordinator_lock: coordinating, failover_blocker }
     }
 
     /// Registers the caller's runtime as a reader of agent streams. While it lags, no agent is declared lost.
     pub fn note_stream(&self) {
-        self.pulses.watch_current();
+        self.lag_monitor.watch_current_runtime();
     }
 
     /// Adds its metrics to a registry that has the prefix `holdfast`.
@@ -54,6 +54,6 @@ impl Gateway {
 
     /// Sets the gauges, from the state of each session and of each address.
     pub fn count(&self, sessions: &[&str], addresses: &[&str]) {
-        self.metrics.count_states(sessions, addresses);
+        self.metrics.set_state_gauges(sessions, addresses);
     }
 }

@@ -8,21 +8,21 @@ use holdfast_api::v1;
 use holdfast_statemachine::Name;
 
 /// An agent that has not reported for this long may have missed probes, too.
-const SILENCE: Duration = Duration::from_millis(1_500);
+const REPORT_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Missed probes count against the tunnel once the agents at both ends have reported for this long.
-const SETTLING: Duration = Duration::from_secs(4);
+const SETTLE_TIME: Duration = Duration::from_secs(4);
 
 /// How many Nodes must confirm a fault before another Node loses its IPs.
-const AGREEING_MIN: usize = 2;
+const CONFIRMATIONS_MIN: usize = 2;
 
 struct Report {
     health: v1::NodeHealth,
-    heard: Instant,
+    last_heartbeat: Instant,
     /// When the next report is overdue.
     expires: Instant,
     steady_since: Instant,
     /// The time at which each peer in `health.unreached` was first reported.
-    listed: HashMap<String, Instant>,
+    unreachable_since: HashMap<String, Instant>,
 }
 
 /// The latest health report of each Node. Older agents send none, and answer no probes.
@@ -51,16 +51,25 @@ impl Health {
             for pool in &health.lan_pools {
                 let lan = self.on_lan.entry(pool.clone()).or_default();
                 lan.nodes.insert(node.clone());
-                lan.is_confirmed |= lan.nodes.len() >= AGREEING_MIN;
+                lan.is_confirmed |= lan.nodes.len() >= CONFIRMATIONS_MIN;
             }
             self.on_lan.retain(|_, lan| !lan.nodes.is_empty());
         }
-        let since = |peer: &String| before.as_ref().and_then(|it| it.listed.get(peer)).copied().unwrap_or(now);
+        let since =
+            |peer: &String| before.as_ref().and_then(|it| it.unreachable_since.get(peer)).copied().unwrap_or(now);
         let listed = health.unreached.iter().map(|peer| (peer.clone(), since(peer))).collect();
-        let is_news = before.is_none_or(|it| it.health != health);
-        self.reports
-            .insert(node.clone(), Report { health, heard: now, expires: now + idle + SILENCE, steady_since, listed });
-        is_news
+        let has_changed = before.is_none_or(|it| it.health != health);
+        self.reports.insert(
+            node.clone(),
+            Report {
+                health,
+                last_heartbeat: now,
+                expires: now + idle + REPORT_TIMEOUT,
+                steady_since,
+                unreachable_since: listed,
+            },
+        );
+        has_changed
     }
 
     pub fn retain(&mut self, is_kept: impl Fn(&Name) -> bool) {
@@ -70,42 +79,45 @@ impl Health {
         self.on_lan.retain(|_, lan| !lan.nodes.is_empty());
     }
 
-    pub fn of(&self, node: &str) -> Option<&v1::NodeHealth> {
+    pub fn latest_report(&self, node: &str) -> Option<&v1::NodeHealth> {
         self.reports.get(node).map(|it| &it.health)
     }
 
     /// Whether any Node reports a fault. Their effects depend on the time and on the Pods.
     pub fn has_faults(&self) -> bool {
-        self.faulty().next().is_some()
+        self.faulty_nodes().next().is_some()
     }
 
     /// The Nodes whose Pods may be unable to reach an Egress Node.
-    pub fn faulty(&self) -> impl Iterator<Item = &Name> {
+    pub fn faulty_nodes(&self) -> impl Iterator<Item = &Name> {
         let is_well =
             |it: &v1::NodeHealth| it.unreached.is_empty() && it.ipv4_fault.is_empty() && it.ipv6_fault.is_empty();
         self.reports.iter().filter(move |(_, it)| !is_well(&it.health)).map(|(node, _)| node)
     }
 
     /// The peers that a Node cannot reach through the tunnel, although their agents are running.
-    pub fn unreached(&self, node: &str, now: Instant) -> Vec<&str> {
+    pub fn unreachable_peers(&self, node: &str, now: Instant) -> Vec<&str> {
         let steady =
-            |node: &str| self.reports.get(node).filter(|it| (it.steady_since + SETTLING..it.expires).contains(&now));
+            |node: &str| self.reports.get(node).filter(|it| (it.steady_since + SETTLE_TIME..it.expires).contains(&now));
         let Some(own) = steady(node) else { return Vec::new() };
         // The last report of an idle agent may be older than its own failure, or than the return of its peer.
         let ran_meanwhile = |peer: &&str| {
-            let both = steady(peer).zip(own.listed.get(*peer));
-            both.is_some_and(|(it, listed)| it.heard + SILENCE > *listed && own.heard >= it.steady_since + SETTLING)
+            let both = steady(peer).zip(own.unreachable_since.get(*peer));
+            both.is_some_and(|(it, listed)| {
+                it.last_heartbeat + REPORT_TIMEOUT > *listed && own.last_heartbeat >= it.steady_since + SETTLE_TIME
+            })
         };
         own.health.unreached.iter().map(String::as_str).filter(ran_meanwhile).collect()
     }
 
-    /// The Nodes for which [`Health::why_cut_off`] finds a fault, by the Egress Node that they cannot reach. The key
+    /// The Nodes for which [`Health::find_path_fault`] finds a fault, by the Egress Node that they cannot reach. The key
     /// `None` lists the Nodes with a local fault.
-    pub fn cut_off(&self, now: Instant) -> HashMap<Option<&str>, BTreeSet<&Name>> {
+    pub fn cut_off_nodes(&self, now: Instant) -> HashMap<Option<&str>, BTreeSet<&Name>> {
         let mut all = HashMap::<_, BTreeSet<_>>::new();
-        for node in self.faulty() {
-            let has_fault = self.of(node).is_some_and(|it| !it.ipv4_fault.is_empty() || !it.ipv6_fault.is_empty());
-            for peer in self.unreached(node, now).into_iter().map(Some).chain(has_fault.then_some(None)) {
+        for node in self.faulty_nodes() {
+            let has_fault =
+                self.latest_report(node).is_some_and(|it| !it.ipv4_fault.is_empty() || !it.ipv6_fault.is_empty());
+            for peer in self.unreachable_peers(node, now).into_iter().map(Some).chain(has_fault.then_some(None)) {
                 all.entry(peer).or_default().insert(node);
             }
         }
@@ -113,60 +125,65 @@ impl Health {
     }
 
     fn is_isolated(&self, node: &str, now: Instant) -> bool {
-        self.of(node).is_some_and(|it| it.reached.is_empty()) && self.unreached(node, now).len() >= AGREEING_MIN
+        self.latest_report(node).is_some_and(|it| it.reached.is_empty())
+            && self.unreachable_peers(node, now).len() >= CONFIRMATIONS_MIN
     }
 
     /// The Nodes that reach no other through the tunnel. With one peer, the fault may as well be the peer's.
-    pub fn isolated(&self, now: Instant) -> BTreeSet<Name> {
-        self.faulty().filter(|node| self.is_isolated(node, now)).cloned().collect()
+    pub fn isolated_nodes(&self, now: Instant) -> BTreeSet<Name> {
+        self.faulty_nodes().filter(|node| self.is_isolated(node, now)).cloned().collect()
     }
 
     /// The reason why a Node cannot serve a pool.
-    pub fn why_unfit(&self, node: &str, pool: &str, now: Instant) -> Option<String> {
+    pub fn find_pool_fault(&self, node: &str, pool: &str, now: Instant) -> Option<String> {
         let on_lan = self.conflicting_lan(node, pool).filter(|lan| lan.is_confirmed);
-        let unserved = self.of(node)?.unserved_pools.get(pool).cloned().or_else(|| on_lan.map(lan_conflict));
+        let unserved =
+            self.latest_report(node)?.unserved_pools.get(pool).cloned().or_else(|| on_lan.map(describe_lan_conflict));
         unserved.or_else(|| {
-            self.is_isolated(node, now).then(|| self.describe_tunnel_fault(node, &self.unreached(node, now)))
+            self.is_isolated(node, now).then(|| self.describe_tunnel_fault(node, &self.unreachable_peers(node, now)))
         })
     }
 
     /// The LAN that contains a pool which this Node would advertise by BGP. Hosts on that LAN could not resolve such an
     /// IP.
     fn conflicting_lan(&self, node: &str, pool: &str) -> Option<&Lan> {
-        self.of(node)?.routed_pools.iter().find(|it| *it == pool)?;
+        self.latest_report(node)?.routed_pools.iter().find(|it| *it == pool)?;
         self.on_lan.get(pool)
     }
 
     /// The reason why a Node's Pods cannot reach an egress IP.
-    pub fn why_cut_off(&self, node: &str, address: IpAddr, egress_node: &str, now: Instant) -> Option<String> {
-        let health = self.of(node)?;
+    pub fn find_path_fault(&self, node: &str, address: IpAddr, egress_node: &str, now: Instant) -> Option<String> {
+        let health = self.latest_report(node)?;
         let fault =
             Some(if address.is_ipv4() { &health.ipv4_fault } else { &health.ipv6_fault }).filter(|it| !it.is_empty());
         fault.cloned().or_else(|| {
-            self.unreached(node, now).contains(&egress_node).then(|| self.describe_tunnel_fault(node, &[egress_node]))
+            self.unreachable_peers(node, now)
+                .contains(&egress_node)
+                .then(|| self.describe_tunnel_fault(node, &[egress_node]))
         })
     }
 
     fn describe_tunnel_fault(&self, node: &str, peers: &[&str]) -> String {
         let named = peers.iter().take(3).copied().collect::<Vec<_>>().join(", ");
-        let port = self.of(node).map(|it| it.tunnel_port).filter(|port| *port != 0);
+        let port = self.latest_report(node).map(|it| it.tunnel_port).filter(|port| *port != 0);
         let port = port.map_or_else(|| "the UDP port".to_owned(), |port| format!("port {port}/udp"));
         format!("the tunnel does not reach {named}: open {port} (--tunnel-port) between the Nodes")
     }
 
     /// The Node's problems that an operator should fix.
     pub fn warnings(&self, node: &str, now: Instant) -> Vec<String> {
-        let Some(health) = self.of(node) else { return Vec::new() };
+        let Some(health) = self.latest_report(node) else { return Vec::new() };
         let unserved = health.unserved_pools.iter();
         let unserved = unserved.map(|(pool, why)| format!("cannot host Egress IPs of pool {pool}: {why}"));
         let routed = health.routed_pools.iter().filter_map(|pool| {
             let lan = self.conflicting_lan(node, pool)?;
             let verb = if lan.is_confirmed { "cannot" } else { "should not" };
-            Some(format!("{verb} host Egress IPs of pool {pool}: {}", lan_conflict(lan)))
+            Some(format!("{verb} host Egress IPs of pool {pool}: {}", describe_lan_conflict(lan)))
         });
         let pools = unserved.chain(routed);
-        let tunnel =
-            Some(self.unreached(node, now)).filter(|it| !it.is_empty()).map(|it| self.describe_tunnel_fault(node, &it));
+        let tunnel = Some(self.unreachable_peers(node, now))
+            .filter(|it| !it.is_empty())
+            .map(|it| self.describe_tunnel_fault(node, &it));
         let others = [&health.ipv4_fault, &health.ipv6_fault].into_iter().chain(&health.warnings);
         let others = others.filter(|it| !it.is_empty() && health.unserved_pools.values().all(|why| why != *it));
         let all: BTreeSet<_> = pools.chain(tunnel).chain(others.cloned()).collect();
@@ -174,7 +191,7 @@ impl Health {
     }
 }
 
-fn lan_conflict(lan: &Lan) -> String {
+fn describe_lan_conflict(lan: &Lan) -> String {
     let other = lan.nodes.first().map_or("", Name::as_str);
     format!("the pool is in a subnet of Node {other}, so it uses ARP or NDP there, not BGP: set its nodeSelector")
 }
@@ -190,14 +207,14 @@ fn a_pool_is_routed_nowhere_once_two_nodes_have_it_on_their_lan() {
         now,
     );
     health.handle_report(&"near".into(), on_lan.clone(), Duration::ZERO, now);
-    assert_eq!((health.warnings("far", now).len(), health.why_unfit("far", "p", now)), (1, None));
+    assert_eq!((health.warnings("far", now).len(), health.find_pool_fault("far", "p", now)), (1, None));
     health.handle_report(&"next".into(), on_lan, Duration::ZERO, now);
-    assert!(health.why_unfit("far", "p", now).is_some_and(|why| why.contains("subnet of Node near")));
-    assert_eq!((health.warnings("far", now).len(), health.why_unfit("near", "p", now)), (1, None));
+    assert!(health.find_pool_fault("far", "p", now).is_some_and(|why| why.contains("subnet of Node near")));
+    assert_eq!((health.warnings("far", now).len(), health.find_pool_fault("near", "p", now)), (1, None));
     health.retain(|node| &**node != "near");
-    assert!(health.why_unfit("far", "p", now).is_some(), "it stays on its LAN while a Node is left there");
+    assert!(health.find_pool_fault("far", "p", now).is_some(), "it stays on its LAN while a Node is left there");
     health.retain(|node| &**node == "far");
-    assert_eq!((health.warnings("far", now).len(), health.why_unfit("far", "p", now)), (0, None));
+    assert_eq!((health.warnings("far", now).len(), health.find_pool_fault("far", "p", now)), (0, None));
 }
 
 #[test]
@@ -212,7 +229,7 @@ fn one_peer_that_ignores_probes_isolates_no_node() {
                 health.handle_report(&(*peer).into(), v1::NodeHealth::default(), Duration::ZERO, now);
             }
         }
-        health.isolated(start + Duration::from_secs(8)).len()
+        health.isolated_nodes(start + Duration::from_secs(8)).len()
     };
     assert_eq!([isolated(&["a"]), isolated(&["a", "b"])], [0, 1]);
 }
@@ -223,7 +240,7 @@ fn the_old_report_of_an_idle_agent_proves_no_tunnel_fault() {
     let at = |second: u64| start + Duration::from_secs(second);
     let hear = |health: &mut Health, node: &str, unreached: &[&str], second: u64| {
         let unreached = unreached.iter().map(ToString::to_string).collect();
-        let idle = if node == "idle" { crate::lease::IDLE } else { Duration::ZERO };
+        let idle = if node == "idle" { crate::lease::IDLE_HEARTBEAT_INTERVAL } else { Duration::ZERO };
         health.handle_report(&node.into(), v1::NodeHealth { unreached, ..v1::NodeHealth::default() }, idle, at(second));
     };
     let health = &mut Health::default();
@@ -231,15 +248,15 @@ fn the_old_report_of_an_idle_agent_proves_no_tunnel_fault() {
     for second in 0..=8 {
         hear(health, "host", &["idle"][..usize::from(second >= 4)], second);
     }
-    assert!(health.isolated(at(8)).is_empty(), "the idle Node may have failed");
+    assert!(health.isolated_nodes(at(8)).is_empty(), "the idle Node may have failed");
     hear(health, "idle", &[], 8);
-    assert_eq!(health.unreached("host", at(8)), ["idle"]);
+    assert_eq!(health.unreachable_peers("host", at(8)), ["idle"]);
 
     hear(health, "idle", &["host"], 16);
     for second in 17..=24 {
         hear(health, "host", &[], second);
     }
-    assert!(health.unreached("idle", at(24)).is_empty(), "the other agent was down then");
+    assert!(health.unreachable_peers("idle", at(24)).is_empty(), "the other agent was down then");
     hear(health, "idle", &["host"], 24);
-    assert_eq!(health.unreached("idle", at(24)), ["host"]);
+    assert_eq!(health.unreachable_peers("idle", at(24)), ["host"]);
 }

@@ -11,7 +11,7 @@ use holdfast_statemachine::{Millis, Name};
 use super::options::GatewayOptions;
 
 /// The longest time between two heartbeats of an idle agent.
-pub const IDLE: Duration = Duration::from_secs(10);
+pub const IDLE_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How long a stopping witness is kept waiting for a set without it. The agent waits 4 s for its shutdown ack.
 const WITNESS_HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -19,7 +19,7 @@ const WITNESS_HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Exporting many connections may take longer than a short lease.
 const RELEASE_TIMEOUT_MIN: Duration = Duration::from_secs(3);
 
-pub fn millis(duration: Duration) -> Millis {
+pub fn to_millis(duration: Duration) -> Millis {
     duration.as_millis().try_into().unwrap_or(Millis::MAX)
 }
 
@@ -42,18 +42,18 @@ enum Activity {
     /// The agent is lost only after two idle intervals.
     Idle,
     /// The agent was idle, and must send a heartbeat within one lease.
-    Called,
+    HeartbeatRequested,
 }
 
 #[derive(Clone, Debug)]
 pub struct Agent {
     /// The session as desired, as recorded in the ledger, and as in the pending proposal.
-    pub wanted: Option<Session>,
+    pub desired: Option<Session>,
     pub recorded: Option<Session>,
     pub proposed: Option<Session>,
     /// The time by which every lease of the Node has ended.
     pub lost_at: Instant,
-    pub heard: Option<Instant>,
+    pub last_heartbeat: Option<Instant>,
     /// The IPs that the Node's fence may let through. `None` until the agent reports to this leader.
     pub may_hold: Option<BTreeSet<IpAddr>>,
     /// The egress IPs assigned to it. This is always a subset of `may_hold`.
@@ -65,7 +65,7 @@ pub struct Agent {
     /// The hosted IPs in the last report.
     pub carried: BTreeMap<IpAddr, v1::CarriedAddress>,
     pub own_addresses: BTreeSet<IpAddr>,
-    pub trouble: String,
+    pub error: String,
     /// Whether the agent would send the frames of a VLAN's IP untagged.
     pub ignores_vlans: bool,
     /// The assigned IPs whose conntrack entries were handed over to this Node.
@@ -84,15 +84,15 @@ struct Stream {
     /// Whether the agent's reports lack the witness fields.
     is_of_earlier_release: bool,
     /// The number of the last order, and of the last with assignments.
-    number: u64,
-    assigned: u64,
+    last_order: u64,
+    last_assignment_order: u64,
     has_new_assignments: bool,
     hand_overs: Vec<v1::HandOver>,
     /// The key and duration of the lease that the last report requested, until it is granted.
-    unanswered: Option<(u32, Duration)>,
+    pending_lease: Option<(u32, Duration)>,
     stopping_since: Option<Instant>,
     /// Whether the next order must request a heartbeat.
-    has_call: bool,
+    needs_heartbeat: bool,
     /// An agent of 0.1.0 repairs its fence at every tenth number, and renewals have no new one.
     needs_next_number: bool,
 }
@@ -108,11 +108,11 @@ impl Agent {
             Some(Session { lease, .. }) => (None, Some(*lease)),
         };
         Agent {
-            wanted: recorded.clone(),
+            desired: recorded.clone(),
             proposed: recorded.clone(),
             recorded,
             lost_at: renewed + lease.map(|lease| with_margin(Duration::from_millis(lease))).unwrap_or_default(),
-            heard: None,
+            last_heartbeat: None,
             // The static addresses of a restarting Node are among those that it holds.
             own_addresses: may_hold.clone().unwrap_or_default(),
             may_hold,
@@ -120,7 +120,7 @@ impl Agent {
             unreleased: BTreeMap::new(),
             inherited: BTreeMap::new(),
             carried: BTreeMap::new(),
-            trouble: String::new(),
+            error: String::new(),
             ignores_vlans: false,
             handed_over: BTreeSet::new(),
             activity: Activity::Awake,
@@ -129,7 +129,7 @@ impl Agent {
     }
 
     pub fn state(&self) -> Option<&SessionState> {
-        self.wanted.as_ref().map(|session| &session.state)
+        self.desired.as_ref().map(|session| &session.state)
     }
 
     /// Whether it may hold a lease.
@@ -149,7 +149,7 @@ impl Agent {
     /// Whether it is active, and the ledger has its session with this boot.
     pub fn is_active_in(&self, boot: &Name) -> bool {
         self.is_active()
-            && [&self.wanted, &self.recorded].iter().all(|it| it.as_ref().is_some_and(|it| it.boot == *boot))
+            && [&self.desired, &self.recorded].iter().all(|it| it.as_ref().is_some_and(|it| it.boot == *boot))
     }
 
     pub fn is_stopping(&self) -> bool {
@@ -158,7 +158,7 @@ impl Agent {
 
     /// Whether the ledger has a session of which this leader has had no heartbeat.
     pub fn is_unconfirmed(&self) -> bool {
-        self.recorded.is_some() && self.heard.is_none()
+        self.recorded.is_some() && self.last_heartbeat.is_none()
     }
 
     pub fn holds_nothing(&self) -> bool {
@@ -172,7 +172,7 @@ impl Agent {
 
     /// Whether the agent has not reported in this term: see [`Agent::presume_idle`].
     pub fn is_presumed_idle(&self) -> bool {
-        !self.is_awake() && self.heard.is_none()
+        !self.is_awake() && self.last_heartbeat.is_none()
     }
 
     /// The time of the last heartbeat, or of the request for one.
@@ -181,7 +181,7 @@ impl Agent {
     }
 
     /// The time at which the agent has missed two heartbeats.
-    pub fn suspect_at(&self, lease: Duration) -> Instant {
+    pub fn suspicion_deadline(&self, lease: Duration) -> Instant {
         self.silent_since(lease) + lease / 3
     }
 
@@ -189,21 +189,22 @@ impl Agent {
     pub fn request_heartbeat(&mut self, lease: Duration, now: Instant) -> bool {
         let is_idle = self.activity == Activity::Idle;
         if is_idle {
-            (self.activity, self.lost_at) = (Activity::Called, self.lost_at.min(now + with_margin(lease)));
-            self.stream.iter_mut().for_each(|stream| stream.has_call = true);
+            (self.activity, self.lost_at) = (Activity::HeartbeatRequested, self.lost_at.min(now + with_margin(lease)));
+            self.stream.iter_mut().for_each(|stream| stream.needs_heartbeat = true);
         }
         is_idle
     }
 
     /// Marks the agent idle once every lease from before this term has ended. It holds no IP, but keeps its session.
     pub fn presume_idle(&mut self, now: Instant) {
-        (self.may_hold, self.activity, self.lost_at) = (Some(BTreeSet::new()), Activity::Idle, now + IDLE * 2);
+        (self.may_hold, self.activity, self.lost_at) =
+            (Some(BTreeSet::new()), Activity::Idle, now + IDLE_HEARTBEAT_INTERVAL * 2);
     }
 
     /// Extends the deadline of an idle agent whose stream is queued for admission, because it cannot send heartbeats.
     pub fn keep_queued_session(&mut self, boot: &Name, now: Instant) {
-        if !self.is_awake() && self.wanted.as_ref().is_some_and(|it| it.boot == *boot) {
-            (self.activity, self.lost_at) = (Activity::Idle, self.lost_at.max(now + IDLE * 2));
+        if !self.is_awake() && self.desired.as_ref().is_some_and(|it| it.boot == *boot) {
+            (self.activity, self.lost_at) = (Activity::Idle, self.lost_at.max(now + IDLE_HEARTBEAT_INTERVAL * 2));
         }
     }
 
@@ -215,7 +216,7 @@ impl Agent {
     /// Whether the Node may be assigned a new IP, which requires that every later leader waits for its report.
     pub fn accepts_new_ips(&self) -> bool {
         let is_active = |it: &Option<Session>| it.as_ref().is_some_and(|it| it.state == SessionState::Active);
-        self.may_hold.is_some() && [&self.wanted, &self.recorded, &self.proposed].into_iter().all(is_active)
+        self.may_hold.is_some() && [&self.desired, &self.recorded, &self.proposed].into_iter().all(is_active)
     }
 
     /// Whether this or a previous leader has sent it this placement. If so, no other Node has received it since.
@@ -231,7 +232,7 @@ impl Agent {
 
     /// Whether its stream has had an order with assignments.
     pub fn has_assignments(&self) -> bool {
-        self.stream.as_ref().is_some_and(|stream| stream.assigned != 0)
+        self.stream.as_ref().is_some_and(|stream| stream.last_assignment_order != 0)
     }
 
     pub fn identity(&self) -> Option<&Identity> {
@@ -246,10 +247,10 @@ impl Agent {
     ///
     /// With `has_unconfirmed_set`, no IP is assigned until the witnesses have cleared all earlier leases. Then a
     /// session from a backup need not end first, which could wait for this very agent's answer as a witness.
-    pub fn open(&mut self, identity: Identity, lease: Duration, is_in_doubt: bool) -> Option<Duration> {
+    pub fn open_stream(&mut self, identity: Identity, lease: Duration, has_unconfirmed_set: bool) -> Option<Duration> {
         let is_free = !self.is_leased()
-            || (is_in_doubt && self.is_unconfirmed())
-            || self.wanted.as_ref().is_some_and(|session| session.boot == identity.boot);
+            || (has_unconfirmed_set && self.is_unconfirmed())
+            || self.desired.as_ref().is_some_and(|session| session.boot == identity.boot);
         // A longer lease needs an entry, for which a full disk may have no room.
         let recorded = self.recorded.as_ref().filter(|it| it.boot == identity.boot);
         let lease = recorded.map_or(lease, |it| lease.min(Duration::from_millis(it.lease)));
@@ -259,11 +260,11 @@ impl Agent {
 
     /// Whether a new stream would get the configured lease in place of a shorter one, and this one has had a grant.
     pub fn has_outdated_stream(&self, lease: Duration) -> bool {
-        let is_short = |it: &Stream| it.lease < lease && it.assigned != 0 && it.stopping_since.is_none();
+        let is_short = |it: &Stream| it.lease < lease && it.last_assignment_order != 0 && it.stopping_since.is_none();
         self.stream.as_ref().is_some_and(is_short) && self.is_covered_by_ledger(lease)
     }
 
-    pub fn close(&mut self) {
+    pub fn close_stream(&mut self) {
         self.stream = None;
     }
 
@@ -279,19 +280,19 @@ impl Agent {
         let Some(stream) = &mut self.stream else { return false };
         let lease = options.lease;
         stream.is_of_earlier_release = report.witness.is_none();
-        (self.trouble, self.ignores_vlans) = (report.trouble, !report.supports_vlans);
+        (self.error, self.ignores_vlans) = (report.trouble, !report.supports_vlans);
         if report.lease == 0 || is_release_overdue {
             return false;
         }
         let activity = std::mem::replace(&mut self.activity, Activity::Awake);
         if activity != Activity::Awake {
-            (self.lost_at, stream.has_call) = (now + with_margin(lease), false);
+            (self.lost_at, stream.needs_heartbeat) = (now + with_margin(lease), false);
         }
         let carried: BTreeMap<IpAddr, _> =
             report.carried.into_iter().filter_map(|it| Some((it.address.parse().ok()?, it))).collect();
         let own_addresses = report.own_addresses.iter().filter_map(|it| it.parse().ok()).collect();
         let mut may_hold = self.may_hold.clone().unwrap_or_else(|| carried.keys().copied().collect());
-        if report.obeyed >= stream.assigned {
+        if report.obeyed >= stream.last_assignment_order {
             may_hold.retain(|address| carried.contains_key(address) || self.assignments.contains_key(address));
         }
         let has_given_up = self.may_hold.as_ref().is_none_or(|before| before.len() > may_hold.len());
@@ -300,40 +301,40 @@ impl Agent {
             unreleased.map(|address| (*address, self.unreleased.get(address).copied().unwrap_or(now))).collect();
 
         let last_lease = report.last_lease_ms.map(Duration::from_millis);
-        let may_stay = self.trouble.is_empty() && !is_leaving && may_hold.len() <= Session::HOLDS_MAX;
+        let may_stay = self.error.is_empty() && !is_leaving && may_hold.len() <= Session::HOLDS_MAX;
         let (state, length) = match last_lease {
             Some(last) if may_stay && !last.is_zero() && last <= options.restart_lease => {
                 (SessionState::Restarting { holds: may_hold.iter().copied().collect() }, last.max(lease))
             }
-            None if self.trouble.is_empty() => (SessionState::Active, lease),
+            None if self.error.is_empty() => (SessionState::Active, lease),
             _ => (SessionState::Withdrawn, lease),
         };
-        let mut wanted = Session { boot: stream.identity.boot.clone(), lease: millis(length), state };
+        let mut wanted = Session { boot: stream.identity.boot.clone(), lease: to_millis(length), state };
         // The first order of a stream grants a lease. Until the fence has applied it, a longer one may be in effect.
-        let former = self.wanted.as_ref().filter(|it| it.state != SessionState::Vanished);
-        match former.filter(|_| report.obeyed == 0 || last_lease.is_some()) {
-            Some(former) => {
-                wanted.lease = wanted.lease.max(former.lease);
+        let previous = self.desired.as_ref().filter(|it| it.state != SessionState::Vanished);
+        match previous.filter(|_| report.obeyed == 0 || last_lease.is_some()) {
+            Some(previous) => {
+                wanted.lease = wanted.lease.max(previous.lease);
                 self.lost_at = self.lost_at.max(now + with_margin(length));
             }
             None => self.lost_at = now + with_margin(length),
         }
         // Only an agent of 0.1.0 names its restart lease in a report. Later ones activate it on the shutdown ack.
         let names_restart_lease = stream.is_of_earlier_release && last_lease.is_some();
-        stream.unanswered = Some((report.lease, if names_restart_lease { length } else { stream.lease }));
+        stream.pending_lease = Some((report.lease, if names_restart_lease { length } else { stream.lease }));
         stream.stopping_since = last_lease.map(|_| stream.stopping_since.unwrap_or(now));
 
         let essence =
             |(address, it): (&IpAddr, &v1::CarriedAddress)| (*address, it.epoch, it.realised, it.obstacle.clone());
-        let is_news = has_given_up
-            || self.heard.is_none()
-            || activity == Activity::Called
-            || self.wanted.as_ref() != Some(&wanted)
+        let has_changed = has_given_up
+            || self.last_heartbeat.is_none()
+            || activity == Activity::HeartbeatRequested
+            || self.desired.as_ref() != Some(&wanted)
             || self.own_addresses != own_addresses
             || self.carried.iter().map(essence).ne(carried.iter().map(essence));
-        (self.wanted, self.may_hold, self.heard) = (Some(wanted), Some(may_hold), Some(now));
+        (self.desired, self.may_hold, self.last_heartbeat) = (Some(wanted), Some(may_hold), Some(now));
         (self.carried, self.own_addresses) = (carried, own_addresses);
-        is_news
+        has_changed
     }
 
     /// A Node that does not release an IP in time gets no more leases, so it loses the IP anyway.
@@ -344,8 +345,8 @@ impl Agent {
     /// No lease is granted that a later leader would not find in the ledger.
     fn is_covered_by_ledger(&self, length: Duration) -> bool {
         let covers = |it: &Session| {
-            let is_same_boot = self.wanted.as_ref().is_some_and(|wanted| wanted.boot == it.boot);
-            is_same_boot && it.lease >= millis(length) && it.state != SessionState::Vanished
+            let is_same_boot = self.desired.as_ref().is_some_and(|wanted| wanted.boot == it.boot);
+            is_same_boot && it.lease >= to_millis(length) && it.state != SessionState::Vanished
         };
         [&self.recorded, &self.proposed].iter().all(|it| it.as_ref().is_some_and(covers))
     }
@@ -355,7 +356,7 @@ impl Agent {
         let is_renewable = self.is_awake()
             && self.is_covered_by_ledger(self.stream.as_ref()?.lease)
             && !self.is_release_overdue(lease, now);
-        self.heard.filter(|_| is_renewable).map(|at| at + lease)
+        self.last_heartbeat.filter(|_| is_renewable).map(|at| at + lease)
     }
 
     /// Accounts for a lease that the renewer may have granted, on the current stream or an earlier one.
@@ -364,7 +365,7 @@ impl Agent {
             self.lost_at = self.lost_at.max(now + with_margin(lease));
         }
         if let Some(stream) = self.stream.as_mut().filter(|_| is_on_current_stream) {
-            (stream.unanswered, stream.needs_next_number) = (None, stream.is_of_earlier_release);
+            (stream.pending_lease, stream.needs_next_number) = (None, stream.is_of_earlier_release);
         }
     }
 
@@ -401,33 +402,37 @@ impl Agent {
 
     /// Extends the deadlines by a stall of the leader that ends `now`.
     pub fn extend_deadline(&mut self, stall: Duration, now: Instant) {
-        self.lost_at += self.heard.map_or(stall, |heard| stall.min(now - heard));
+        self.lost_at += self.last_heartbeat.map_or(stall, |last_heartbeat| stall.min(now - last_heartbeat));
         self.unreleased.values_mut().for_each(|since| *since += stall.min(now - *since));
     }
 
     /// The next order, or `None` if it would be empty. `has_more` means that the caller will add to it.
-    pub fn order(&mut self, has_more: bool, is_witness: bool, now: Instant) -> Option<v1::NodeOrder> {
-        let is_covered = self.stream.as_ref()?.unanswered.is_some_and(|(_, length)| self.is_covered_by_ledger(length));
-        let (stream, wanted) = (self.stream.as_mut()?, self.wanted.as_ref()?);
-        let lease = stream.unanswered.take_if(|_| is_covered).map(|(key, _)| key);
+    pub fn next_order(&mut self, has_more: bool, is_witness: bool, now: Instant) -> Option<v1::NodeOrder> {
+        let is_covered =
+            self.stream.as_ref()?.pending_lease.is_some_and(|(_, length)| self.is_covered_by_ledger(length));
+        let (stream, wanted) = (self.stream.as_mut()?, self.desired.as_ref()?);
+        let lease = stream.pending_lease.take_if(|_| is_covered).map(|(key, _)| key);
         let has_more = std::mem::take(&mut stream.needs_next_number) || has_more;
-        if lease.is_none() && (stream.assigned == 0 || !(has_more || stream.has_new_assignments || stream.has_call)) {
+        if lease.is_none()
+            && (stream.last_assignment_order == 0
+                || !(has_more || stream.has_new_assignments || stream.needs_heartbeat))
+        {
             return None;
         }
         let holds = self.may_hold.as_ref().map_or(usize::MAX, BTreeSet::len);
         let is_done = holds == if wanted.state == SessionState::Withdrawn { 0 } else { self.assignments.len() };
         let may_stop =
             stream.stopping_since.is_some_and(|since| !is_witness || now >= since + WITNESS_HANDOVER_TIMEOUT);
-        stream.number += 1;
+        stream.last_order += 1;
         let assignments = std::mem::take(&mut stream.has_new_assignments).then(|| {
-            stream.assigned = stream.number;
+            stream.last_assignment_order = stream.last_order;
             v1::Assignments { items: self.assignments.values().cloned().collect() }
         });
         Some(v1::NodeOrder {
-            number: stream.number,
+            number: stream.last_order,
             lease: lease.unwrap_or(0),
-            farewell: may_stop && is_done && self.recorded == self.wanted && self.proposed == self.wanted,
-            report_now: std::mem::take(&mut stream.has_call),
+            farewell: may_stop && is_done && self.recorded == self.desired && self.proposed == self.desired,
+            report_now: std::mem::take(&mut stream.needs_heartbeat),
             assignments,
             hand_overs: std::mem::take(&mut stream.hand_overs),
             ..v1::NodeOrder::default()
@@ -435,27 +440,28 @@ impl Agent {
     }
 
     /// Makes the agent idle, if this order grants the regular lease to a Node that holds no IP.
-    pub fn let_idle(&mut self, order: &mut v1::NodeOrder, lease: Duration, now: Instant) {
+    pub fn make_idle_if_unused(&mut self, order: &mut v1::NodeOrder, lease: Duration, now: Instant) {
         let goes_on = self.stream.as_ref().is_some_and(|it| it.stopping_since.is_none() && !it.is_of_earlier_release);
-        let has_usual_lease = self.wanted.as_ref().is_some_and(|it| it.lease == millis(lease));
+        let has_usual_lease = self.desired.as_ref().is_some_and(|it| it.lease == to_millis(lease));
         if order.lease != 0 && goes_on && has_usual_lease && self.holds_nothing() {
-            order.idle_ms = IDLE.as_millis().try_into().unwrap_or(u32::MAX);
-            (self.activity, self.lost_at) = (Activity::Idle, now + IDLE * 2 + with_margin(lease));
+            order.idle_ms = IDLE_HEARTBEAT_INTERVAL.as_millis().try_into().unwrap_or(u32::MAX);
+            (self.activity, self.lost_at) = (Activity::Idle, now + IDLE_HEARTBEAT_INTERVAL * 2 + with_margin(lease));
         }
     }
 
     /// An order without lease and assignments. An agent of an earlier release must not get one before its first lease.
     pub fn empty_order(&mut self) -> Option<v1::NodeOrder> {
         let stream = self.stream.as_mut()?;
-        stream.number += 1;
-        Some(v1::NodeOrder { number: stream.number, ..v1::NodeOrder::default() })
+        stream.last_order += 1;
+        Some(v1::NodeOrder { number: stream.last_order, ..v1::NodeOrder::default() })
     }
 
     /// Call only after every lease of the Node has ended.
     pub fn end_session(&mut self, has_vanished: bool, now: Instant) {
         let wanted =
-            self.wanted.take().filter(|_| has_vanished).map(|it| Session { state: SessionState::Vanished, ..it });
+            self.desired.take().filter(|_| has_vanished).map(|it| Session { state: SessionState::Vanished, ..it });
         let (recorded, proposed) = (self.recorded.take(), self.proposed.take());
-        *self = Agent { wanted, recorded, proposed, heard: self.heard, ..Agent::new(None, now) };
+        *self =
+            Agent { desired: wanted, recorded, proposed, last_heartbeat: self.last_heartbeat, ..Agent::new(None, now) };
     }
 }

@@ -38,6 +38,7 @@ mod explain;
 mod features;
 mod gateway;
 mod health;
+mod lag_monitor;
 mod lease;
 #[doc(hidden)]
 mod messages;
@@ -47,7 +48,6 @@ mod options;
 #[doc(hidden)]
 mod placements;
 mod ports;
-mod pulses;
 mod recorder;
 #[doc(hidden)]
 mod renewer;

@@ -11,7 +11,7 @@ use holdfast_statemachine::attachment::PutAgent;
 use holdfast_statemachine::{Action, Millis, Name};
 
 /// A leader that lags by more than this counts as stalled.
-pub const STALL: Duration = Duration::from_millis(250);
+pub const STALL_THRESHOLD: Duration = Duration::from_millis(250);
 
 /// An agent has opened a stream.
 pub struct Hello {

@@ -27,9 +27,9 @@ impl Default for Metrics {
         drop(["release", "take"].map(|step| moves.get_or_create_owned(&[("step", step)])));
         let (renewals, failover_blocked, sessions, addresses, bgp_peers, faults) = Default::default();
         let metrics = Metrics { renewals, moves, failover_blocked, sessions, addresses, bgp_peers, faults };
-        metrics.count_faults(&[]);
-        metrics.count_states(&[], &[]);
-        metrics.count_bgp_peers(0, 0);
+        metrics.set_fault_gauges(&[]);
+        metrics.set_state_gauges(&[], &[]);
+        metrics.set_bgp_peer_gauges(0, 0);
         metrics
     }
 }
@@ -47,12 +47,12 @@ impl Metrics {
         registry.register("gateway_failover_blocked", help, self.failover_blocked.clone());
     }
 
-    pub(super) fn count_bgp_peers(&self, established: i64, down: i64) {
+    pub(super) fn set_bgp_peer_gauges(&self, established: i64, down: i64) {
         self.bgp_peers.get_or_create(&[("state", "established")]).set(established);
         self.bgp_peers.get_or_create(&[("state", "down")]).set(down);
     }
 
-    pub(super) fn count_faults(&self, worst: &[TrafficFault]) {
+    pub(super) fn set_fault_gauges(&self, worst: &[TrafficFault]) {
         for kind in TrafficFault::ALL {
             let count = worst.iter().map(|it| i64::from(*it == kind)).sum();
             self.faults.get_or_create(&[("reason", kind.reason().to_string())]).set(count);
@@ -60,7 +60,7 @@ impl Metrics {
     }
 
     /// Sets the gauges, from the state of each session and of each address.
-    pub fn count_states(&self, sessions: &[&str], addresses: &[&str]) {
+    pub fn set_state_gauges(&self, sessions: &[&str], addresses: &[&str]) {
         for (gauges, states, all) in [
             (&self.sessions, ["active", "withdrawn", "restarting", "vanished"], sessions),
             (&self.addresses, ["realised", "unplaced", "pending", "blocked"], addresses),

@@ -93,14 +93,15 @@ pub enum Owner {
 
 impl Placements {
     /// `cluster` is `None` until the bridge has listed it.
-    pub fn read(ledger: &Ledger, cluster: Option<&Cluster>) -> Placements {
+    pub fn from_ledger(ledger: &Ledger, cluster: Option<&Cluster>) -> Placements {
         let tables = ledger.tables();
         let mut egresses: Vec<&EgressRow> = tables.egresses().values().collect();
         egresses.sort_unstable_by_key(|row| &row.created);
         let items = egresses.iter().flat_map(|row| row.items.iter().map(move |item| (row, item)));
         let ranges = tables.pools().iter().map(|(id, row)| (id, &row.ranges));
         let ranges = ranges.chain(tables.retired().iter().map(|(id, row)| (id, &row.ranges)));
-        let ranges = ranges.flat_map(|(id, all)| all.iter().flat_map(|it| cidrs(*it)).map(move |it| (id.clone(), it)));
+        let ranges =
+            ranges.flat_map(|(id, all)| all.iter().flat_map(|it| range_to_cidrs(*it)).map(move |it| (id.clone(), it)));
         let host = |name: &Name, row: &NodeRow| Host {
             uid: row.uid.clone(),
             labels: row.labels.clone(),
@@ -116,14 +117,14 @@ impl Placements {
             message: v1::topology::Pool {
                 name: id.name.to_string(),
                 addresses: row.ranges.iter().map(|range| range.first().to_string()).collect(),
-                gateway: gateway(row.wanted.subnet.as_ref()),
+                gateway: format_gateway(row.wanted.subnet.as_ref()),
                 vlan: row.wanted.subnet.as_ref().and_then(|it| it.vlan).unwrap_or(0),
             },
         });
         let steering = tables.egresses().keys().map(|it| (it.clone(), holdfast_bridge::gateway::steering(ledger, it)));
         Placements {
             steering: steering.filter(|(_, it)| !it.is_default()).collect(),
-            addresses: items.filter_map(|(row, item)| address(ledger, cluster, row, item)).collect(),
+            addresses: items.filter_map(|(row, item)| read_egress_ip(ledger, cluster, row, item)).collect(),
             nodes: tables.nodes().iter().map(|(name, row)| (name.clone(), host(name, row))).collect(),
             pools: pools.collect(),
             ranges: ranges.collect(),
@@ -140,13 +141,13 @@ impl Placements {
     }
 
     /// Whether a pool's `nodeSelector` matches a Node.
-    pub fn selects(&self, pool: &Name, node: &Name) -> bool {
+    pub fn pool_selects_node(&self, pool: &Name, node: &Name) -> bool {
         let pool = self.pools.iter().find(|it| it.name == *pool);
         pool.zip(self.nodes.get(node)).is_some_and(|(pool, host)| pool.selector.matches(&host.labels))
     }
 
     /// The cluster topology that every agent receives.
-    pub fn topology(&self, cluster: &Cluster) -> v1::Topology {
+    pub fn build_topology(&self, cluster: &Cluster) -> v1::Topology {
         let tagged: Vec<&Pool> = self.pools.iter().filter(|pool| pool.message.vlan != 0).collect();
         let vlans = |host: &Host| {
             tagged.iter().filter(|it| it.selector.matches(&host.labels)).map(|it| it.message.vlan).collect()
@@ -166,7 +167,7 @@ impl Placements {
     }
 
     /// Ignores the frequent events, which concern Pods and agents.
-    pub fn depends_on(event: &Event) -> bool {
+    pub fn is_affected_by(event: &Event) -> bool {
         match event {
             Event::Granted { pool, .. } | Event::Released { pool, .. } | Event::Transferred { pool, .. } => {
                 pool.kind == PoolKind::ExternalIpPool
@@ -189,7 +190,7 @@ impl Placements {
     }
 }
 
-fn address(ledger: &Ledger, cluster: Option<&Cluster>, row: &EgressRow, item: &EgressItemRow) -> Option<Item> {
+fn read_egress_ip(ledger: &Ledger, cluster: Option<&Cluster>, row: &EgressRow, item: &EgressItemRow) -> Option<Item> {
     let (tables, egress) = (ledger.tables(), row.created.name.clone());
     let address = if item.pool.is_some() { item.granted() } else { item.asked }?;
     let placement = tables.placements().get(&address).filter(|_| item.pool.is_some());
@@ -210,7 +211,7 @@ fn address(ledger: &Ledger, cluster: Option<&Cluster>, row: &EgressRow, item: &E
         address: address.to_string(),
         epoch: placement.map_or(0, |it| it.stamp.revision),
         egress: egress.to_string(),
-        gateway: gateway(subnet),
+        gateway: format_gateway(subnet),
         rate_bits_per_second,
         burst_bits,
         is_continued: false,
@@ -226,11 +227,11 @@ fn address(ledger: &Ledger, cluster: Option<&Cluster>, row: &EgressRow, item: &E
     })
 }
 
-fn gateway(subnet: Option<&Subnet>) -> String {
+fn format_gateway(subnet: Option<&Subnet>) -> String {
     subnet.map(|it| format!("{}/{}", it.gateway, it.prefix_length)).unwrap_or_default()
 }
 
-fn cidrs(range: Range) -> Vec<IpNet> {
+fn range_to_cidrs(range: Range) -> Vec<IpNet> {
     match (range.first(), range.last()) {
         (IpAddr::V4(first), IpAddr::V4(last)) => Ipv4Subnets::new(first, last, 0).map(IpNet::from).collect(),
         (IpAddr::V6(first), IpAddr::V6(last)) => Ipv6Subnets::new(first, last, 0).map(IpNet::from).collect(),

@@ -10,7 +10,7 @@ use holdfast_api::gateway::{PORT_DEPTH_MAX, SHARED_BLOCK};
 use holdfast_statemachine::Name;
 
 /// The eighths of the port range that are not shared. Only a leader of 0.2.0 gives a Pod a whole one.
-const LARGEST: std::ops::Range<u32> = 8..12;
+const LARGEST_BLOCKS: std::ops::Range<u32> = 8..12;
 
 /// The half of the shared ports that an IP's Node uses.
 ///
@@ -60,17 +60,17 @@ pub struct PortBlocks {
 
 impl Default for PortBlocks {
     fn default() -> PortBlocks {
-        PortBlocks { free: LARGEST.collect(), used: BTreeMap::new(), of_pod: BTreeMap::new() }
+        PortBlocks { free: LARGEST_BLOCKS.collect(), used: BTreeMap::new(), of_pod: BTreeMap::new() }
     }
 }
 
 impl PortBlocks {
-    pub fn of(&self, pod: IpAddr) -> Option<u32> {
+    pub fn block_of(&self, pod: IpAddr) -> Option<u32> {
         self.of_pod.get(&pod).copied()
     }
 
     /// Gives a Pod the block that it had under an earlier leader. Returns `false` if that is not free.
-    pub fn claim(&mut self, pod: IpAddr, block: u32) -> bool {
+    pub fn claim_block(&mut self, pod: IpAddr, block: u32) -> bool {
         let ancestors = (0..=PORT_DEPTH_MAX).map(|up| block >> up);
         let Some(up) = ancestors.clone().position(|it| self.free.contains(&it)).filter(|_| block < 2 << PORT_DEPTH_MAX)
         else {
@@ -78,34 +78,34 @@ impl PortBlocks {
         };
         self.free.remove(&(block >> up));
         self.free.extend(ancestors.take(up).map(|it| it ^ 1));
-        self.give(pod, block);
+        self.assign_block(pod, block);
         true
     }
 
     /// Gives a Pod the largest free block, or else half of the largest block. Returns the Pod that has lost that half.
     /// Beyond 1,024 Pods it gives nothing.
-    pub fn take(&mut self, pod: IpAddr) -> Option<IpAddr> {
+    pub fn allocate_block(&mut self, pod: IpAddr) -> Option<IpAddr> {
         if let Some(&block) = self.free.first() {
             // So the first eight Pods take nothing from each other.
-            self.claim(pod, if LARGEST.contains(&block) { 2 * block } else { block });
+            self.claim_block(pod, if LARGEST_BLOCKS.contains(&block) { 2 * block } else { block });
             return None;
         }
         let (block, other) = self.used.first_entry().filter(|it| *it.key() < 1 << PORT_DEPTH_MAX)?.remove_entry();
-        self.give(other, 2 * block);
-        self.give(pod, 2 * block + 1);
+        self.assign_block(other, 2 * block);
+        self.assign_block(pod, 2 * block + 1);
         Some(other)
     }
 
-    pub fn release(&mut self, pod: IpAddr) {
+    pub fn release_block(&mut self, pod: IpAddr) {
         let Some(mut block) = self.of_pod.remove(&pod) else { return };
         self.used.remove(&block);
-        while !LARGEST.contains(&block) && self.free.remove(&(block ^ 1)) {
+        while !LARGEST_BLOCKS.contains(&block) && self.free.remove(&(block ^ 1)) {
             block /= 2;
         }
         self.free.insert(block);
     }
 
-    fn give(&mut self, pod: IpAddr, block: u32) {
+    fn assign_block(&mut self, pod: IpAddr, block: u32) {
         self.used.insert(block, pod);
         self.of_pod.insert(pod, block);
     }
@@ -139,17 +139,17 @@ fn no_two_pods_share_a_port_and_1024_fit() {
     let pod = |number: u32| IpAddr::from(number.to_be_bytes());
     for step in 0..5_000 {
         let (pod, block) = (pod(random.random_range(0..300)), random.random_range(0..3_000));
-        blocks.release(pod);
-        if step % 3 != 0 && !blocks.claim(pod, block) {
-            blocks.take(pod);
+        blocks.release_block(pod);
+        if step % 3 != 0 && !blocks.claim_block(pod, block) {
+            blocks.allocate_block(pod);
         }
     }
-    (1_000..3_000).for_each(|number| _ = blocks.take(pod(number)));
+    (1_000..3_000).for_each(|number| _ = blocks.allocate_block(pod(number)));
     let mut ranges: Vec<_> =
         blocks.of_pod.values().filter_map(|it| SourcePorts::of(*it)).map(|it| it.unprivileged).collect();
     ranges.sort_by_key(|range| *range.start());
     assert_eq!(ranges.len(), 1_024);
     assert!(ranges.into_iter().flatten().eq(1_024..33_280));
-    (0..3_000).for_each(|number| blocks.release(pod(number)));
-    assert!(blocks.used.is_empty() && blocks.free.into_iter().eq(LARGEST));
+    (0..3_000).for_each(|number| blocks.release_block(pod(number)));
+    assert!(blocks.used.is_empty() && blocks.free.into_iter().eq(LARGEST_BLOCKS));
 }

@@ -10,8 +10,8 @@ use tracing::warn;
 use crate::messages::Proposal;
 
 /// The timeout of one proposal, and the delay before a retry.
-const PROPOSAL: Duration = Duration::from_secs(5);
-const PAUSE: Duration = Duration::from_millis(500);
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Retries a command until it commits.
 pub async fn record(node: Node, term: u64, action: Action) {
@@ -24,7 +24,7 @@ pub async fn propose(node: &Node, term: u64, action: Action) -> Proposal {
     let mut may_be_logged = false;
     loop {
         drop(node.leadership().wait_for(|leads| *leads == Some(term)).await);
-        let proposed = node.propose_here(vec![command.clone()], Instant::now() + PROPOSAL).await;
+        let proposed = node.propose_here(vec![command.clone()], Instant::now() + PROPOSAL_TIMEOUT).await;
         may_be_logged |= !matches!(proposed, Err(ProposeError::DiskFull { .. }));
         let why = match proposed.map(|it| it.outcomes.into_iter().find_map(Result::err)) {
             Ok(None) => return Proposal::Committed,
@@ -32,7 +32,7 @@ pub async fn propose(node: &Node, term: u64, action: Action) -> Proposal {
             Err(error) => error.to_string(),
         };
         warn!(why, command = command.action.name(), "failed to commit Egress gateway state; retrying");
-        sleep(PAUSE).await;
+        sleep(RETRY_DELAY).await;
         if !may_be_logged {
             return Proposal::Refused;
         }

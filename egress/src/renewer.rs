@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_api::v1;
 
-use crate::messages::{STALL, StreamOutput};
+use crate::messages::{STALL_THRESHOLD, StreamOutput};
 
 pub struct Renewer {
     lease: Duration,
@@ -69,7 +69,7 @@ impl Renewer {
         Some(v1::NodeOrder {
             number: delegation.number,
             lease: renewal.lease_key,
-            is_leader_busy: now > caught_up + STALL,
+            is_leader_busy: now > caught_up + STALL_THRESHOLD,
             ..v1::NodeOrder::default()
         })
     }

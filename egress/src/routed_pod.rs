@@ -12,54 +12,56 @@ use crate::balancer::{Balancer, Exit};
 pub struct RoutedPod {
     pub selection: PodAddress,
     /// One path for each Egress of the selection, sorted by name.
-    pub legs: Vec<Leg>,
+    pub paths: Vec<PodPath>,
 }
 
 /// A Pod's path through one Egress.
 #[derive(Clone, PartialEq)]
-pub struct Leg {
+pub struct PodPath {
     pub egress: Name,
     /// The egress IP that counts the Pod as a user. It is kept while the Egress has no other IP available.
     pub source: Option<IpAddr>,
     /// With `None`, the traffic is dropped.
     pub exit: Option<Exit>,
     /// The Node whose agent would ignore the Pod's destinations, and so send from a wrong source.
-    pub too_old: Option<Name>,
+    pub outdated_node: Option<Name>,
 }
 
 impl RoutedPod {
     /// Keeps the `previous` paths whose Egress still selects the Pod.
-    pub fn new(selection: PodAddress, former: &[Leg]) -> RoutedPod {
+    pub fn new(selection: PodAddress, previous: &[PodPath]) -> RoutedPod {
         let others = selection.by_destination.iter().filter_map(|(egress, _)| egress.as_ref());
         let egresses: BTreeSet<&Name> = others.chain(&selection.egress).collect();
-        let new = |egress: &Name| Leg { egress: egress.clone(), source: None, exit: None, too_old: None };
-        let legs = egresses.into_iter().map(|it| find(former, it).cloned().unwrap_or_else(|| new(it))).collect();
-        RoutedPod { selection, legs }
+        let new = |egress: &Name| PodPath { egress: egress.clone(), source: None, exit: None, outdated_node: None };
+        let paths =
+            egresses.into_iter().map(|it| find_egress_path(previous, it).cloned().unwrap_or_else(|| new(it))).collect();
+        RoutedPod { selection, paths }
     }
 
-    pub fn leg(&self, egress: &Name) -> Option<&Leg> {
-        find(&self.legs, egress)
+    pub fn find_path(&self, egress: &Name) -> Option<&PodPath> {
+        find_egress_path(&self.paths, egress)
     }
 
     /// The egress IPs that count the Pod as a user.
-    pub fn sources(&self) -> BTreeSet<IpAddr> {
-        self.legs.iter().filter_map(|it| it.source).collect()
+    pub fn source_ips(&self) -> BTreeSet<IpAddr> {
+        self.paths.iter().filter_map(|it| it.source).collect()
     }
 
     /// The Nodes that need its route: its own, and its Egress Nodes.
     pub fn nodes(&self) -> impl Iterator<Item = &Name> {
-        self.legs.iter().filter_map(|it| Some(&it.exit.as_ref()?.node)).chain([&self.selection.node])
+        self.paths.iter().filter_map(|it| Some(&it.exit.as_ref()?.node)).chain([&self.selection.node])
     }
 
-    pub fn route(&self, address: IpAddr, balancer: &Balancer) -> v1::PodRoute {
+    pub fn to_route(&self, address: IpAddr, balancer: &Balancer) -> v1::PodRoute {
         let way = |egress: Option<&Name>| {
             let mut way = v1::DestinationRoute::default();
             way.egress.extend(egress.map(Name::as_str));
-            if let Some(exit) = egress.and_then(|it| self.leg(it)?.exit.as_ref()) {
+            if let Some(exit) = egress.and_then(|it| self.find_path(it)?.exit.as_ref()) {
                 (way.source, way.egress_node) = (exit.address.to_string(), exit.node.to_string());
-                way.realised = exit.realised;
-                if exit.shared_block != 0 && !balancer.keeping_nodes.contains(&self.selection.node) {
-                    (way.port_block, way.shared_block) = (balancer.block(exit.address, address), exit.shared_block);
+                way.realised = exit.is_hosted;
+                if exit.shared_block != 0 && !balancer.port_preserving_nodes.contains(&self.selection.node) {
+                    (way.port_block, way.shared_block) =
+                        (balancer.port_block(exit.address, address), exit.shared_block);
                 }
             }
             way
@@ -76,7 +78,7 @@ impl RoutedPod {
             node: self.selection.node.to_string(),
             // An old agent drops all traffic of a Pod that is selected and has no source.
             selected: !egress.is_empty()
-                || self.legs.iter().any(|it| it.too_old.as_ref() == Some(&self.selection.node)),
+                || self.paths.iter().any(|it| it.outdated_node.as_ref() == Some(&self.selection.node)),
             source,
             egress_node,
             realised,
@@ -88,12 +90,12 @@ impl RoutedPod {
     }
 }
 
-fn find<'a>(legs: &'a [Leg], egress: &Name) -> Option<&'a Leg> {
-    legs.binary_search_by(|it| it.egress.cmp(egress)).ok().map(|at| &legs[at])
+fn find_egress_path<'a>(paths: &'a [PodPath], egress: &Name) -> Option<&'a PodPath> {
+    paths.binary_search_by(|it| it.egress.cmp(egress)).ok().map(|at| &paths[at])
 }
 
 /// Reconstructs the selection from a previous leader's route.
-pub fn selection_of(route: &v1::PodRoute) -> PodAddress {
+pub fn parse_selection(route: &v1::PodRoute) -> PodAddress {
     let name = |egress: &str| (!egress.is_empty()).then(|| Name::from(egress));
     let by_destination = route
         .by_destination
@@ -110,7 +112,7 @@ pub fn selection_of(route: &v1::PodRoute) -> PodAddress {
 }
 
 /// Each Egress of a route that has a source, with that source and the port block.
-pub fn sources_of(route: &v1::PodRoute) -> impl Iterator<Item = (Name, IpAddr, u32)> {
+pub fn parse_sources(route: &v1::PodRoute) -> impl Iterator<Item = (Name, IpAddr, u32)> {
     let others = route.by_destination.iter().map(|it| (&it.egress, &it.source, it.port_block));
     let all = others.chain([(&route.egress, &route.source, route.port_block)]);
     all.filter_map(|(egress, source, block)| Some((egress.as_str().into(), source.parse().ok()?, block)))

@@ -15,19 +15,19 @@ use holdfast_statemachine::Name;
 use crate::balancer::{Balancer, Demand};
 pub use crate::balancer::{Exit, Sources};
 use crate::placements::Placements;
-use crate::routed_pod::{Leg, RoutedPod, selection_of, sources_of};
+use crate::routed_pod::{PodPath, RoutedPod, parse_selection, parse_sources};
 
 /// The placeholder Egress of an orphan that no agent has reported. It has no IP, so the Pod's traffic is dropped.
 const UNKNOWN_EGRESS: &str = "(unknown)";
 
-/// Changes only mark the affected Pods as dirty. [`Routes::settle`] then assigns their egress IPs.
+/// Changes only mark the affected Pods as dirty. [`Routes::assign_sources`] then assigns their egress IPs.
 #[derive(Default)]
 pub struct Routes {
     pods: HashMap<IpAddr, RoutedPod>,
     balancer: Balancer,
-    of_egress: Index,
+    pods_by_egress: Index,
     /// The Pods that run on each Node, or use it as their Egress Node.
-    of_node: Index,
+    pods_by_node: Index,
     /// Whether the Pods were listed from the API. Before that, they come from the agents' reports and may be
     /// incomplete.
     is_listed: bool,
@@ -38,11 +38,11 @@ pub struct Routes {
     unapplied: HashMap<Name, BTreeMap<IpAddr, u64>>,
     /// The Nodes that have applied no order of their stream, and so perhaps not the routes of their digests either.
     unconfirmed: HashSet<Name>,
-    unsettled: BTreeSet<IpAddr>,
+    dirty_pods: BTreeSet<IpAddr>,
     /// The Egresses whose balance has just changed, so that their Pods are spread again.
     rebalanced: HashSet<Name>,
     /// The egress IP and port block of each Pod and Egress under a previous leader.
-    former: HashMap<(IpAddr, Name), (IpAddr, u32)>,
+    previous_sources: HashMap<(IpAddr, Name), (IpAddr, u32)>,
     /// The digests of the routes that a Node has, from its first heartbeat until they were compared with the list.
     digests: HashMap<Name, BTreeMap<IpAddr, u64>>,
     /// The Nodes that have reported all their selected Pods. An agent that has just started knows none.
@@ -50,8 +50,8 @@ pub struct Routes {
     /// The Nodes whose agents do not support destinations, the Pods of each Egress that are therefore blocked, and
     /// whether those have changed.
     old_agents: HashSet<Name>,
-    obstructed: Index,
-    has_new_obstacles: bool,
+    blocked_pods: Index,
+    has_blocked_pods_changed: bool,
 }
 
 #[derive(Default)]
@@ -77,23 +77,23 @@ impl Index {
 
 impl Routes {
     pub fn set_pod(&mut self, address: IpAddr, pod: Option<PodAddress>) {
-        let pod = pod.map(|pod| if pod.is_orphan { self.recall_orphan(address, pod) } else { pod });
-        self.index(address, false);
+        let pod = pod.map(|pod| if pod.is_orphan { self.resolve_orphan(address, pod) } else { pod });
+        self.update_indexes(address, false);
         let before = self.pods.remove(&address);
-        let now = pod.map(|pod| RoutedPod::new(pod, before.as_ref().map_or(&[][..], |it| it.legs.as_slice())));
-        let [had, has] = [&before, &now].map(|pod| pod.as_ref().map(RoutedPod::sources).unwrap_or_default());
+        let now = pod.map(|pod| RoutedPod::new(pod, before.as_ref().map_or(&[][..], |it| it.paths.as_slice())));
+        let [had, has] = [&before, &now].map(|pod| pod.as_ref().map(RoutedPod::source_ips).unwrap_or_default());
         for source in had.difference(&has) {
-            self.balancer.leave(*source, address);
+            self.balancer.remove_pod(*source, address);
         }
         if let Some(now) = now {
-            self.unsettled.extend((!now.legs.is_empty()).then_some(address));
+            self.dirty_pods.extend((!now.paths.is_empty()).then_some(address));
             self.pods.insert(address, now);
         }
-        self.index(address, true);
+        self.update_indexes(address, true);
     }
 
     /// A Pod that was deleted by force keeps the Egresses that it had.
-    fn recall_orphan(&self, address: IpAddr, orphan: PodAddress) -> PodAddress {
+    fn resolve_orphan(&self, address: IpAddr, orphan: PodAddress) -> PodAddress {
         match self
             .pods
             .get(&address)
@@ -106,10 +106,10 @@ impl Routes {
         }
     }
 
-    /// Records that [`Routes::adopt`] has seen all selected Pods of a Node, so no Egress selects its other orphans.
-    pub fn note_complete_report(&mut self, node: &Name) {
+    /// Records that [`Routes::adopt_routes`] has seen all selected Pods of a Node, so no Egress selects its other orphans.
+    pub fn handle_complete_report(&mut self, node: &Name) {
         self.reported.insert(node.clone());
-        for address in self.of_node.get(node) {
+        for address in self.pods_by_node.get(node) {
             if let Some(orphan) = self.pods.get(&address).map(|it| &it.selection).filter(|it| it.is_orphan) {
                 self.set_pod(address, Some(PodAddress { egress: None, is_orphan: false, ..orphan.clone() }));
             }
@@ -134,128 +134,130 @@ impl Routes {
     }
 
     /// Records the digests of a Node's routes, so that only the differences are sent.
-    pub fn note_digests(&mut self, node: &Name, digests: v1::RouteDigests) {
+    pub fn record_digests(&mut self, node: &Name, digests: v1::RouteDigests) {
         let parsed = digests.by_address.into_iter().filter_map(|(address, it)| Some((address.parse().ok()?, it)));
         self.unconfirmed.insert(node.clone());
         self.digests.insert(node.clone(), parsed.collect());
     }
 
     /// Adopts the routes that a Node has from a previous leader. They are used while the API server is unreachable.
-    pub fn adopt(&mut self, node: &Name, routes: Vec<v1::PodRoute>) {
+    pub fn adopt_routes(&mut self, node: &Name, routes: Vec<v1::PodRoute>) {
         for route in routes {
             let Ok(address) = route.address.parse::<IpAddr>() else { continue };
             let is_local = *route.node == **node;
-            for (egress, source, block) in sources_of(&route) {
+            for (egress, source, block) in parse_sources(&route) {
                 if is_local {
-                    self.retract(address, &route, &egress, source);
+                    self.retract_source(address, &route, &egress, source);
                 }
-                let is_settled = self.pods.get(&address).and_then(|it| it.leg(&egress)?.source).is_some();
+                let is_settled = self.pods.get(&address).and_then(|it| it.find_path(&egress)?.source).is_some();
                 let key = (address, egress);
-                if !is_settled && (is_local || !self.former.contains_key(&key)) {
-                    self.former.insert(key, (source, block));
+                if !is_settled && (is_local || !self.previous_sources.contains_key(&key)) {
+                    self.previous_sources.insert(key, (source, block));
                 }
             }
             let is_selected = !route.egress.is_empty() || !route.by_destination.is_empty();
             let is_this_orphan = |it: &PodAddress| it.is_orphan && it.node == *node && *it.uid == *route.pod_uid;
             let is_needed = self.pods.get(&address).map_or(!self.is_listed, |it| is_this_orphan(&it.selection));
             if is_local && is_selected && is_needed {
-                self.set_pod(address, Some(selection_of(&route)));
+                self.set_pod(address, Some(parse_selection(&route)));
             }
         }
     }
 
     /// Retracts a Pod's new egress IP if its Node still `used` another. An idle Node may report after a new leader has
     /// chosen, and if the Egress Node has failed too, no other Node knows the Pod's egress IP.
-    fn retract(&mut self, address: IpAddr, route: &v1::PodRoute, egress: &Name, used: IpAddr) {
+    fn retract_source(&mut self, address: IpAddr, route: &v1::PodRoute, egress: &Name, used: IpAddr) {
         let Some(pod) = self.pods.get_mut(&address) else { return };
         let is_same_pod = *pod.selection.uid == *route.pod_uid && *pod.selection.node == *route.node;
-        if !is_same_pod || self.balancer.balance(egress) == Balance::First {
+        if !is_same_pod || self.balancer.balance_mode(egress) == Balance::First {
             return;
         }
-        let leg = pod.legs.iter_mut().find(|it| it.egress == *egress);
-        let Some(given) = leg.and_then(|leg| leg.source.take_if(|it| *it != used)) else { return };
-        if !pod.sources().contains(&given) {
-            self.balancer.leave(given, address);
+        let path = pod.paths.iter_mut().find(|it| it.egress == *egress);
+        let Some(given) = path.and_then(|path| path.source.take_if(|it| *it != used)) else { return };
+        if !pod.source_ips().contains(&given) {
+            self.balancer.remove_pod(given, address);
         }
-        self.unsettled.insert(address);
+        self.dirty_pods.insert(address);
     }
 
     /// Assigns egress IPs and port blocks to the dirty Pods. The agents must have reported their routes before. Returns
-    /// whether [`Routes::too_old`] may have changed.
-    pub fn settle(&mut self) -> bool {
-        let unsettled = std::mem::take(&mut self.unsettled);
+    /// whether [`Routes::explain_old_agent_drop`] may have changed.
+    pub fn assign_sources(&mut self) -> bool {
+        let unsettled = std::mem::take(&mut self.dirty_pods);
         // Restore all previous assignments before making new ones.
-        if !self.former.is_empty() {
+        if !self.previous_sources.is_empty() {
             for address in &unsettled {
-                self.restore(*address);
+                self.restore_sources(*address);
             }
         }
         for address in unsettled {
-            self.choose(address);
+            self.choose_sources(address);
         }
         self.rebalanced.clear();
         if self.is_listed {
-            self.former = HashMap::new();
+            self.previous_sources = HashMap::new();
         }
-        std::mem::take(&mut self.has_new_obstacles)
+        std::mem::take(&mut self.has_blocked_pods_changed)
     }
 
-    fn restore(&mut self, address: IpAddr) {
+    fn restore_sources(&mut self, address: IpAddr) {
         let Some(pod) = self.pods.get_mut(&address) else { return };
-        let (mut sources, mut halved) = (pod.sources(), Vec::new());
-        for leg in pod.legs.iter_mut().filter(|it| it.source.is_none()) {
-            let Some((source, block)) = self.former.remove(&(address, leg.egress.clone())) else { continue };
-            leg.source = Some(source);
+        let (mut sources, mut halved) = (pod.source_ips(), Vec::new());
+        for path in pod.paths.iter_mut().filter(|it| it.source.is_none()) {
+            let Some((source, block)) = self.previous_sources.remove(&(address, path.egress.clone())) else { continue };
+            path.source = Some(source);
             if sources.insert(source) {
-                halved.extend(self.balancer.join(source, address, block));
+                halved.extend(self.balancer.add_pod(source, address, block));
             }
         }
         for other in halved {
-            self.index(other, true);
+            self.update_indexes(other, true);
         }
     }
 
-    fn choose(&mut self, address: IpAddr) {
+    fn choose_sources(&mut self, address: IpAddr) {
         let Some(pod) = self.pods.get(&address) else { return };
-        let legs: Vec<Leg> = pod.legs.iter().map(|leg| self.next_leg(address, &pod.selection, leg)).collect();
-        if legs == pod.legs {
+        let paths: Vec<PodPath> =
+            pod.paths.iter().map(|path| self.choose_path(address, &pod.selection, path)).collect();
+        if paths == pod.paths {
             return;
         }
-        let next = RoutedPod { selection: pod.selection.clone(), legs };
-        let (had, has) = (pod.sources(), next.sources());
-        self.index(address, false);
+        let next = RoutedPod { selection: pod.selection.clone(), paths };
+        let (had, has) = (pod.source_ips(), next.source_ips());
+        self.update_indexes(address, false);
         self.pods.insert(address, next);
-        self.index(address, true);
+        self.update_indexes(address, true);
         for source in had.difference(&has) {
-            self.balancer.leave(*source, address);
+            self.balancer.remove_pod(*source, address);
         }
         for source in has.difference(&had) {
-            if let Some(halved) = self.balancer.join(*source, address, 0) {
-                self.index(halved, true);
+            if let Some(halved) = self.balancer.add_pod(*source, address, 0) {
+                self.update_indexes(halved, true);
             }
         }
     }
 
-    fn next_leg(&self, address: IpAddr, pod: &PodAddress, Leg { egress, source, .. }: &Leg) -> Leg {
+    fn choose_path(&self, address: IpAddr, pod: &PodAddress, PodPath { egress, source, .. }: &PodPath) -> PodPath {
         let may_move = self.rebalanced.contains(egress);
-        let exit = self.balancer.choose(Demand { egress, pod: address, node: &pod.node, source: *source, may_move });
+        let exit =
+            self.balancer.choose_exit(Demand { egress, pod: address, node: &pod.node, source: *source, may_move });
         // An old Egress Node can serve a Pod's default, because the Pod's Node sends it nothing else.
         let own_node = (!pod.by_destination.is_empty()).then_some(&pod.node);
         let egress_node = exit.map(|it| &it.node).filter(|_| pod.egress.as_ref() != Some(egress));
         let too_old = own_node.into_iter().chain(egress_node).find(|node| self.old_agents.contains(*node)).cloned();
-        Leg {
+        PodPath {
             egress: egress.clone(),
             source: exit.map(|it| it.address).or(*source),
             exit: exit.filter(|_| too_old.is_none()).cloned(),
-            too_old,
+            outdated_node: too_old,
         }
     }
 
     /// The egress IPs from which the Pods of a Node leave. They may repeat.
     pub fn ips_used_on(&self, node: &Name) -> impl Iterator<Item = IpAddr> {
-        let pods = self.of_node.0.get(node).into_iter().flatten().filter_map(|at| self.pods.get(at));
-        let legs = pods.filter(move |pod| pod.selection.node == *node).flat_map(|pod| &pod.legs);
-        legs.filter_map(|leg| Some(leg.exit.as_ref()?.address))
+        let pods = self.pods_by_node.0.get(node).into_iter().flatten().filter_map(|at| self.pods.get(at));
+        let paths = pods.filter(move |pod| pod.selection.node == *node).flat_map(|pod| &pod.paths);
+        paths.filter_map(|path| Some(path.exit.as_ref()?.address))
     }
 
     /// `NAMESPACE/NAME` of the Pod with this IP.
@@ -265,17 +267,17 @@ impl Routes {
 
     /// Records whether a Node's agent preserves source ports. If so, the Egress Nodes must preserve them too.
     pub fn set_keeps_ports(&mut self, node: &Name, keeps: bool) {
-        let nodes = &mut self.balancer.keeping_nodes;
+        let nodes = &mut self.balancer.port_preserving_nodes;
         let has_changed = if keeps { nodes.insert(node.clone()) } else { nodes.remove(node) };
         if has_changed {
-            self.of_node.get(node).into_iter().for_each(|address| self.index(address, true));
+            self.pods_by_node.get(node).into_iter().for_each(|address| self.update_indexes(address, true));
         }
     }
 
     /// The reason why an old agent blocks a Pod's traffic through an Egress. With `None`, checks any Pod.
-    pub fn too_old(&self, egress: &Name, pod: Option<IpAddr>) -> Option<String> {
-        let pod = pod.or_else(|| self.obstructed.0.get(egress)?.first().copied())?;
-        self.pods.get(&pod)?.leg(egress)?.too_old.as_ref().map(too_old)
+    pub fn explain_old_agent_drop(&self, egress: &Name, pod: Option<IpAddr>) -> Option<String> {
+        let pod = pod.or_else(|| self.blocked_pods.0.get(egress)?.first().copied())?;
+        self.pods.get(&pod)?.find_path(egress)?.outdated_node.as_ref().map(describe_old_agent)
     }
 
     pub fn has_old_agent(&self, node: &Name) -> bool {
@@ -285,41 +287,41 @@ impl Routes {
     /// Records whether a Node's agent is too old to support destinations.
     pub fn set_old_agent(&mut self, node: &Name, is_old: bool) {
         if is_old && self.old_agents.insert(node.clone()) {
-            self.unsettled.extend(self.of_node.get(node));
+            self.dirty_pods.extend(self.pods_by_node.get(node));
         } else if !is_old && self.old_agents.remove(node) {
-            self.unsettled.extend(self.obstructed.0.values().flatten());
+            self.dirty_pods.extend(self.blocked_pods.0.values().flatten());
         }
     }
 
     /// Reads the balance mode of each Egress and the zone of each Node from the ledger.
-    pub fn follow(&mut self, decided: &Placements) {
-        let balances = decided.steering.iter().filter(|(_, it)| it.balance != Balance::First);
+    pub fn update_balancing(&mut self, placements: &Placements) {
+        let balances = placements.steering.iter().filter(|(_, it)| it.balance != Balance::First);
         let balances = balances.map(|(egress, it)| (egress.clone(), it.balance)).collect();
-        let zones = decided.nodes.iter().filter_map(|(node, host)| Some((node.clone(), host.zone()?.clone())));
+        let zones = placements.nodes.iter().filter_map(|(node, host)| Some((node.clone(), host.zone()?.clone())));
         self.set_balances(balances, zones.collect());
     }
 
     fn set_balances(&mut self, balances: HashMap<Name, Balance>, zones: HashMap<Name, Name>) {
-        for egress in differing(&self.balancer.balances, &balances) {
+        for egress in changed_keys(&self.balancer.balances, &balances) {
             // A new leader has no Pods yet, and must not move those that it is about to adopt.
-            let Some(pods) = self.of_egress.0.get(&egress) else { continue };
-            self.unsettled.extend(pods);
+            let Some(pods) = self.pods_by_egress.0.get(&egress) else { continue };
+            self.dirty_pods.extend(pods);
             self.rebalanced.insert(egress);
         }
-        let moved = differing(&self.balancer.zones, &zones);
+        let moved = changed_keys(&self.balancer.zones, &zones);
         for node in &moved {
-            self.unsettled.extend(self.of_node.get(node));
+            self.dirty_pods.extend(self.pods_by_node.get(node));
         }
         for (egress, _) in balances.iter().filter(|(_, balance)| **balance == Balance::Zone) {
             if self.balancer.exits(egress).iter().any(|it| moved.contains(&it.node)) {
-                self.unsettled.extend(self.of_egress.get(egress));
+                self.dirty_pods.extend(self.pods_by_egress.get(egress));
             }
         }
         (self.balancer.balances, self.balancer.zones) = (balances, zones);
     }
 
     /// Records that a Node has programmed the routes of all orders up to `number`.
-    pub fn note_applied(&mut self, node: &Name, number: u64) {
+    pub fn mark_applied(&mut self, node: &Name, number: u64) {
         self.unapplied.entry(node.clone()).or_default().retain(|_, sent| *sent > number);
         if number != 0 {
             self.unconfirmed.remove(node);
@@ -340,7 +342,7 @@ impl Routes {
 
     /// Replaces the available addresses of all Egresses.
     pub fn set_sources(&mut self, mut sources: Sources) {
-        for egress in differing(&self.balancer.sources, &sources) {
+        for egress in changed_keys(&self.balancer.sources, &sources) {
             self.set_exits(&egress, sources.remove(&egress).unwrap_or_default());
         }
     }
@@ -350,7 +352,7 @@ impl Routes {
         if self.balancer.exits(egress) == exits {
             return;
         }
-        self.unsettled.extend(self.of_egress.get(egress));
+        self.dirty_pods.extend(self.pods_by_egress.get(egress));
         if exits.is_empty() {
             self.balancer.sources.remove(egress);
         } else {
@@ -359,7 +361,7 @@ impl Routes {
     }
 
     /// The Node's next order will have all of its routes.
-    pub fn forget(&mut self, node: &Name) {
+    pub fn reset_node(&mut self, node: &Name) {
         self.unsent.remove(node);
         self.unapplied.remove(node);
         self.unconfirmed.remove(node);
@@ -375,15 +377,15 @@ impl Routes {
     }
 
     /// Adds the Node's unsent routes to an order.
-    pub fn send(&mut self, node: &Name, order: &mut v1::NodeOrder) {
+    pub fn fill_order(&mut self, node: &Name, order: &mut v1::NodeOrder) {
         let (unsent, mut digests) = (self.unsent.insert(node.clone(), BTreeSet::new()), self.digests.remove(node));
         let is_complete = unsent.is_none() && self.is_listed;
-        let mut addresses = unsent.unwrap_or_else(|| self.of_node.get(node));
+        let mut addresses = unsent.unwrap_or_else(|| self.pods_by_node.get(node));
         addresses.extend(digests.iter().filter(|_| is_complete).flat_map(BTreeMap::keys));
         order.all_routes = is_complete && digests.is_none();
         for address in addresses {
             let pod = self.pods.get(&address).filter(|pod| pod.nodes().any(|it| it == node));
-            let route = pod.map(|pod| pod.route(address, &self.balancer));
+            let route = pod.map(|pod| pod.to_route(address, &self.balancer));
             let is_unchanged = digests.as_mut().is_some_and(|digests| match route.as_ref().map(digest_route) {
                 Some(digest) => digests.insert(address, digest) == Some(digest),
                 None => digests.remove(&address).is_none(),
@@ -400,22 +402,22 @@ impl Routes {
         self.digests.extend(digests.filter(|_| !is_complete).map(|it| (node.clone(), it)));
     }
 
-    pub fn route(&self, address: IpAddr) -> Option<v1::PodRoute> {
-        Some(self.pods.get(&address)?.route(address, &self.balancer))
+    pub fn build_route(&self, address: IpAddr) -> Option<v1::PodRoute> {
+        Some(self.pods.get(&address)?.to_route(address, &self.balancer))
     }
 
     /// Adds a Pod to the indexes or removes it, and marks its route as unsent for the affected Nodes.
-    fn index(&mut self, address: IpAddr, is_in: bool) {
+    fn update_indexes(&mut self, address: IpAddr, is_in: bool) {
         let Some(pod) = self.pods.get(&address) else { return };
-        for leg in &pod.legs {
-            self.of_egress.set(&leg.egress, address, is_in);
-            if leg.too_old.is_some() {
-                self.obstructed.set(&leg.egress, address, is_in);
-                self.has_new_obstacles = true;
+        for path in &pod.paths {
+            self.pods_by_egress.set(&path.egress, address, is_in);
+            if path.outdated_node.is_some() {
+                self.blocked_pods.set(&path.egress, address, is_in);
+                self.has_blocked_pods_changed = true;
             }
         }
         for node in pod.nodes() {
-            self.of_node.set(node, address, is_in);
+            self.pods_by_node.set(node, address, is_in);
             if let Some(unsent) = self.unsent.get_mut(node) {
                 unsent.insert(address);
                 self.changed_nodes.insert(node.clone());
@@ -424,11 +426,11 @@ impl Routes {
     }
 }
 
-pub fn too_old(node: &Name) -> String {
+pub fn describe_old_agent(node: &Name) -> String {
     format!("the agent on Node {node} is too old for Egress destinations: upgrade it")
 }
 
 /// The keys whose values differ, or that only one of two maps has.
-fn differing<V: PartialEq>(one: &HashMap<Name, V>, other: &HashMap<Name, V>) -> BTreeSet<Name> {
+fn changed_keys<V: PartialEq>(one: &HashMap<Name, V>, other: &HashMap<Name, V>) -> BTreeSet<Name> {
     one.keys().chain(other.keys()).filter(|key| one.get(*key) != other.get(*key)).cloned().collect()
 }

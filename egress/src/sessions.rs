@@ -20,7 +20,7 @@ use crate::watchlist::Watchlist;
 use crate::witnesses::WitnessSets;
 
 /// How long exported conntrack entries are kept for the IP's next Node.
-const HAND_OVER: Duration = Duration::from_secs(2);
+const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The Nodes that list each address as their own.
 type Listings<'a> = HashMap<IpAddr, Vec<(&'a Name, &'a Agent)>>;
@@ -42,7 +42,7 @@ pub struct Sessions {
     /// The last time at which the vanished agents reached `vanish_share`.
     last_mass_failure: Instant,
     /// The time by which all leases granted by previous leaders have ended, except restart leases.
-    granted_end: Instant,
+    previous_grants_end: Instant,
     /// Set from the discovery of a restore until the witnesses have cleared it, and each session of the backup is
     /// confirmed or has ended. Until then the ledger's placements may be on Nodes that cannot take them.
     is_recovering: bool,
@@ -55,8 +55,8 @@ pub enum AddressState {
     Blocked(String),
     /// Placed on this Node, but not yet sent to its agent, for this reason.
     Waiting(Name, String),
-    Taking(Name),
-    Carried(Name),
+    Configuring(Name),
+    Hosted(Name),
     /// This Node hosts it, but traffic may not pass, for this reason.
     Impaired(Name, String),
 }
@@ -66,22 +66,22 @@ impl AddressState {
     pub fn node(&self) -> Option<&Name> {
         match self {
             AddressState::Waiting(node, _)
-            | AddressState::Taking(node)
-            | AddressState::Carried(node)
+            | AddressState::Configuring(node)
+            | AddressState::Hosted(node)
             | AddressState::Impaired(node, _) => Some(node),
             AddressState::Unplaced | AddressState::Blocked(_) => None,
         }
     }
 
-    pub fn realised(&self, address: IpAddr) -> Realised {
+    pub fn to_realised(&self, address: IpAddr) -> Realised {
         match self {
             AddressState::Unplaced => Realised::Unplaced,
             AddressState::Blocked(why) => Realised::Blocked(why.clone()),
             AddressState::Waiting(node, why) => {
                 Realised::Pending(format!("{address} is assigned to Node {node}, but {why}"))
             }
-            AddressState::Taking(node) => Realised::Pending(format!("Node {node} is configuring {address}")),
-            AddressState::Carried(node) => Realised::On(node.clone()),
+            AddressState::Configuring(node) => Realised::Pending(format!("Node {node} is configuring {address}")),
+            AddressState::Hosted(node) => Realised::On(node.clone()),
             AddressState::Impaired(node, why) => Realised::Impaired(node.clone(), why.clone()),
         }
     }
@@ -100,10 +100,10 @@ impl Sessions {
         let renewing = agents.values().filter(|it| !matches!(it.state(), Some(SessionState::Restarting { .. })));
         Sessions {
             options,
-            granted_end: renewing
+            previous_grants_end: renewing
                 .map(|it| it.lost_at)
                 .fold(now + options.election + with_margin(options.lease), Ord::max),
-            is_recovering: witnesses.is_in_doubt(),
+            is_recovering: witnesses.has_unconfirmed_set(),
             agents,
             witnesses,
             watchlist,
@@ -116,12 +116,12 @@ impl Sessions {
         }
     }
 
-    /// See [`Agent::open`].
-    pub fn open(&mut self, node: &Name, identity: Identity, now: Instant) -> Option<Duration> {
+    /// See [`Agent::open_stream`].
+    pub fn open_stream(&mut self, node: &Name, identity: Identity, now: Instant) -> Option<Duration> {
         let agent = self.agents.entry(node.clone()).or_insert_with(|| Agent::new(None, now));
-        let lease = agent.open(identity, self.options.lease, self.witnesses.is_in_doubt());
+        let lease = agent.open_stream(identity, self.options.lease, self.witnesses.has_unconfirmed_set());
         if lease.is_some() {
-            self.witnesses.close(node);
+            self.witnesses.close_stream(node);
         } else if agent.request_heartbeat(self.options.lease, now) {
             // A Node that has rebooted need not wait for the idle intervals of its last boot.
             self.pending_orders.insert(node.clone());
@@ -129,21 +129,21 @@ impl Sessions {
         lease
     }
 
-    pub fn close(&mut self, node: &Name) {
-        self.agents.entry(node.clone()).and_modify(Agent::close);
-        self.witnesses.close(node);
+    pub fn close_stream(&mut self, node: &Name) {
+        self.agents.entry(node.clone()).and_modify(Agent::close_stream);
+        self.witnesses.close_stream(node);
     }
 
-    /// The next order of a Node. See [`Agent::order`].
-    pub fn order(&mut self, node: &Name, has_more: bool, now: Instant) -> Option<v1::NodeOrder> {
+    /// The next order of a Node. See [`Agent::next_order`].
+    pub fn next_order(&mut self, node: &Name, has_more: bool, now: Instant) -> Option<v1::NodeOrder> {
         let agent = self.agents.get_mut(node)?;
-        let order = agent.order(has_more, self.witnesses.depends_on(node), now);
+        let order = agent.next_order(has_more, self.witnesses.depends_on(node), now);
         // A witness is polled even while it gets no lease, because its own expiry may depend on its answer.
         let mut order = order.or_else(|| self.witnesses.has_unsent(node, now).then(|| agent.empty_order())?)?;
-        if !self.watchlist.has(node) {
-            agent.let_idle(&mut order, self.options.lease, now);
+        if !self.watchlist.contains(node) {
+            agent.make_idle_if_unused(&mut order, self.options.lease, now);
         }
-        self.witnesses.send(node, &mut order, now);
+        self.witnesses.fill_order(node, &mut order, now);
         // A shutdown ack comes with a lease, and so needs a heartbeat.
         order.report_now |= order.witnesses.is_some() && agent.is_stopping();
         Some(order)
@@ -152,7 +152,7 @@ impl Sessions {
     /// See [`Agent::handle_report`].
     pub fn handle_report(&mut self, node: &Name, mut report: v1::NodeReport, is_leaving: bool, now: Instant) -> bool {
         let Some(agent) = self.agents.get_mut(node) else { return false };
-        let was_in_doubt = self.witnesses.is_in_doubt();
+        let had_unconfirmed_set = self.witnesses.has_unconfirmed_set();
         if let Some(identity) = agent.identity() {
             self.witnesses.handle_report(node, identity, report.witness.clone(), now);
         }
@@ -160,20 +160,20 @@ impl Sessions {
             let held = hand_over.address.parse().ok().filter(|it| agent.may_hold.iter().any(|held| held.contains(it)));
             self.hand_overs.extend(held.map(|address| (address, (now, hand_over))));
         }
-        self.is_recovering |= self.witnesses.is_in_doubt();
-        let is_first = agent.heard.is_none();
-        let is_news = agent.handle_report(report, &self.options, is_leaving, now);
+        self.is_recovering |= self.witnesses.has_unconfirmed_set();
+        let is_first = agent.last_heartbeat.is_none();
+        let has_changed = agent.handle_report(report, &self.options, is_leaving, now);
         // Once the sets are confirmed, a late report may name an IP that has since moved to another Node.
-        if is_first && self.witnesses.is_in_doubt() {
+        if is_first && self.witnesses.has_unconfirmed_set() {
             agent.inherit_leased_ips();
         }
-        is_news || was_in_doubt != self.witnesses.is_in_doubt()
+        has_changed || had_unconfirmed_set != self.witnesses.has_unconfirmed_set()
     }
 
     /// The reason why no IP could fail over now, with the remedy. A new leader first gives the witnesses time to
     /// report.
     pub fn failover_blocker(&self, now: Instant) -> Option<String> {
-        self.witnesses.blocker(now).filter(|_| now >= self.granted_end)
+        self.witnesses.failover_blocker(now).filter(|_| now >= self.previous_grants_end)
     }
 
     /// Whether the ledger has active sessions that come from a backup and are not confirmed.
@@ -183,21 +183,21 @@ impl Sessions {
     }
 
     /// Whether this leader knows what each Node may hold, or has waited long enough for that.
-    pub fn are_known(&self) -> bool {
+    pub fn are_holders_known(&self) -> bool {
         self.agents.iter().all(|(node, agent)| agent.may_hold.is_some() || self.overdue.contains(node))
     }
 
-    /// The sessions that differ from the ledger's. Call [`Sessions::recorded`] before the next proposal.
-    pub fn propose(&mut self) -> Vec<(Name, Option<Session>)> {
-        let differing = self.agents.iter_mut().filter(|(_, agent)| agent.wanted != agent.recorded);
+    /// The sessions that differ from the ledger's. Call [`Sessions::commit_proposal`] before the next proposal.
+    pub fn prepare_proposal(&mut self) -> Vec<(Name, Option<Session>)> {
+        let differing = self.agents.iter_mut().filter(|(_, agent)| agent.desired != agent.recorded);
         let propose = |(node, agent): (&Name, &mut Agent)| {
-            agent.proposed.clone_from(&agent.wanted);
-            (node.clone(), agent.wanted.clone())
+            agent.proposed.clone_from(&agent.desired);
+            (node.clone(), agent.desired.clone())
         };
         differing.take(PutSessions::MAX).map(propose).collect()
     }
 
-    pub fn recorded(&mut self) {
+    pub fn commit_proposal(&mut self) {
         for (node, agent) in self.agents.iter_mut().filter(|(_, agent)| agent.recorded != agent.proposed) {
             agent.recorded.clone_from(&agent.proposed);
             self.pending_orders.insert(node.clone());
@@ -212,25 +212,25 @@ impl Sessions {
         }
     }
 
-    /// Updates the watchlist after [`Sessions::assign`], and requests heartbeats from the idle agents on it.
-    pub fn update_watchlist(&mut self, decided: &Placements, states: &[AddressState], now: Instant) {
-        let placed = decided.addresses.iter().filter_map(|it| match &it.place {
+    /// Updates the watchlist after [`Sessions::assign_ips`], and requests heartbeats from the idle agents on it.
+    pub fn update_watchlist(&mut self, placements: &Placements, states: &[AddressState], now: Instant) {
+        let placed = placements.addresses.iter().filter_map(|it| match &it.place {
             Place::On(node) => Some(node),
             _ => None,
         });
         let needed = placed.chain(states.iter().filter_map(AddressState::node)).chain(self.witnesses.members());
-        self.watchlist.update(&self.agents, decided.nodes.len(), needed);
+        self.watchlist.update(&self.agents, placements.nodes.len(), needed);
         for (node, agent) in &mut self.agents {
-            if self.watchlist.has(node) && agent.request_heartbeat(self.options.lease, now) {
+            if self.watchlist.contains(node) && agent.request_heartbeat(self.options.lease, now) {
                 self.pending_orders.insert(node.clone());
             }
         }
     }
 
     /// Assigns egress IPs to the agents. Returns the state of each IP in `decided`.
-    pub fn assign(&mut self, decided: &Placements) -> Vec<AddressState> {
+    pub fn assign_ips(&mut self, placements: &Placements) -> Vec<AddressState> {
         // An IP that was unplaced must be probed for again.
-        for it in decided.addresses.iter().filter(|it| matches!(it.place, Place::Nowhere)) {
+        for it in placements.addresses.iter().filter(|it| matches!(it.place, Place::Nowhere)) {
             self.hand_overs.remove(&it.address);
         }
         let unknown = self.agents.iter().find(|(_, agent)| agent.may_hold.is_none()).map(|(node, _)| node);
@@ -239,7 +239,7 @@ impl Sessions {
             agent.may_hold.iter().flatten().for_each(|address| holders.entry(*address).or_default().push(node));
         }
         let mut listings = Listings::new();
-        if decided.addresses.iter().any(|it| matches!(it.place, Place::Static(_))) {
+        if placements.addresses.iter().any(|it| matches!(it.place, Place::Static(_))) {
             for (node, agent) in self.agents.iter().filter(|(_, agent)| agent.may_host_ips()) {
                 agent.own_addresses.iter().for_each(|it| listings.entry(*it).or_default().push((node, agent)));
             }
@@ -250,13 +250,13 @@ impl Sessions {
             self.overdue.contains(node).then(|| format!("the agent on Node {node} is unresponsive, and {remedy}"))
         };
         let stand = |it: &Item| {
-            if let Some(node) = self.keep_inherited(it, decided, holders.get(&it.address), &mut assignments) {
+            if let Some(node) = self.keep_inherited_ip(it, placements, holders.get(&it.address), &mut assignments) {
                 let reported = self.agents[node].carried.get(&it.address);
                 return Ok(hosting_state(it.address, node, reported, silence(node)));
             }
-            let (node, agent) = self.carrier(it, decided, &listings)?;
+            let (node, agent) = self.find_host(it, placements, &listings)?;
             let waiting = |why: &str| Err(AddressState::Waiting(node.clone(), why.to_owned()));
-            if agent.heard.is_none() && agent.may_hold.iter().any(|held| held.contains(&it.address)) {
+            if agent.last_heartbeat.is_none() && agent.may_hold.iter().any(|held| held.contains(&it.address)) {
                 // It has been restarting since before this term.
                 let realised = v1::CarriedAddress { realised: true, ..Default::default() };
                 return Ok(hosting_state(it.address, node, Some(&realised), silence(node)));
@@ -270,7 +270,7 @@ impl Sessions {
                     Some(other) => {
                         return waiting(&silence(other).unwrap_or(format!("Node {other} may still host it")));
                     }
-                    None if self.witnesses.is_in_doubt() => {
+                    None if self.witnesses.has_unconfirmed_set() => {
                         return waiting(&format!("a lease from before the restore may still be valid, and {remedy}"));
                     }
                     None => {}
@@ -282,7 +282,7 @@ impl Sessions {
             };
             Ok(hosting_state(it.address, node, agent.carried.get(&it.address).filter(is_current), silence(node)))
         };
-        let states = decided.addresses.iter().map(stand).map(|it| it.unwrap_or_else(|untold| untold)).collect();
+        let states = placements.addresses.iter().map(stand).map(|it| it.unwrap_or_else(|untold| untold)).collect();
         for (node, agent) in &mut self.agents {
             let assignments = assignments.remove(node).unwrap_or_default();
             let hand_overs =
@@ -295,10 +295,10 @@ impl Sessions {
     /// During a recovery, leaves an IP on the Node that has hosted it through the outage, and returns that Node.
     ///
     /// If several Nodes claim the IP, only one is right, so no claim revokes another.
-    fn keep_inherited<'a>(
+    fn keep_inherited_ip<'a>(
         &'a self,
         it: &Item,
-        decided: &Placements,
+        placements: &Placements,
         holders: Option<&Vec<&'a Name>>,
         assignments: &mut HashMap<Name, BTreeMap<IpAddr, v1::Assignment>>,
     ) -> Option<&'a Name> {
@@ -312,8 +312,10 @@ impl Sessions {
         let mut host = None;
         for &node in holders? {
             let agent = &self.agents[node];
-            let inherited =
-                agent.inherited.get(&it.address).filter(|_| agent.may_host_ips() && decided.selects(pool, node));
+            let inherited = agent
+                .inherited
+                .get(&it.address)
+                .filter(|_| agent.may_host_ips() && placements.pool_selects_node(pool, node));
             let Some(&epoch) = inherited else { continue };
             let is_placed_here = matches!(&it.place, Place::On(placed) if placed == node);
             let epoch = if is_placed_here { it.assignment.epoch } else { epoch };
@@ -327,10 +329,10 @@ impl Sessions {
     }
 
     /// The Node that is to host an address, if its agent can.
-    fn carrier<'a>(
+    fn find_host<'a>(
         &'a self,
         it: &'a Item,
-        decided: &Placements,
+        placements: &Placements,
         listings: &Listings<'a>,
     ) -> Result<(&'a Name, &'a Agent), AddressState> {
         let address = it.address;
@@ -348,22 +350,22 @@ impl Sessions {
                 ))),
                 _ => Err(AddressState::Waiting(node.clone(), "no agent there hosts Egress IPs".to_owned())),
             },
-            Place::Static(owner) => Sessions::owner(address, owner, decided, listings)
+            Place::Static(owner) => Sessions::find_static_host(address, owner, placements, listings)
                 .map_err(|error| AddressState::Blocked(error.to_string())),
         }
     }
 
     /// The Node of a static egress IP. Another Node cannot take the IP, or block it, by listing it too.
-    fn owner<'a>(
+    fn find_static_host<'a>(
         address: IpAddr,
         owner: &Owner,
-        decided: &Placements,
+        placements: &Placements,
         listings: &Listings<'a>,
     ) -> Result<(&'a Name, &'a Agent), StaticOwnerError> {
         let hosts = |agent: &Agent| agent.may_hold.as_ref().is_some_and(|held| held.contains(&address));
         let mut owners = listings.get(&address).cloned().unwrap_or_default();
         let first = owners.first().map(|(node, _)| *node).ok_or(StaticOwnerError::Absent { address })?;
-        owners.retain(|(node, _)| decided.nodes.get(*node).is_some_and(|host| !host.is_drained));
+        owners.retain(|(node, _)| placements.nodes.get(*node).is_some_and(|host| !host.is_drained));
         match owner {
             _ if owners.is_empty() => return Err(StaticOwnerError::Drained { address, node: first.clone() }),
             Owner::Only(named) => owners.retain(|(node, _)| *node == named),
@@ -404,11 +406,11 @@ fn hosting_state(
     silence: Option<String>,
 ) -> AddressState {
     match (reported, silence) {
-        (Some(it), None) if it.realised => AddressState::Carried(node.clone()),
+        (Some(it), None) if it.realised => AddressState::Hosted(node.clone()),
         (Some(it), Some(why)) if it.realised => AddressState::Impaired(node.clone(), why),
         (Some(v1::CarriedAddress { obstacle, .. }), _) if !obstacle.is_empty() => {
             AddressState::Blocked(format!("Node {node} cannot host {address}: {obstacle}"))
         }
-        _ => AddressState::Taking(node.clone()),
+        _ => AddressState::Configuring(node.clone()),
     }
 }

@@ -14,7 +14,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use crate::coordinator::{Coordinator, TICK};
 use crate::gateway::Gateway;
-use crate::lease::millis;
+use crate::lease::to_millis;
 use crate::messages::{Input, Output, Proposal, Rows, StreamOutput, Turn};
 use crate::placements::Placements;
 use crate::recorder::propose;
@@ -147,7 +147,7 @@ impl Term {
         outputs: mpsc::UnboundedSender<(u64, StreamOutput)>,
     ) {
         let Term { node, gateway, .. } = self;
-        let _exclusive = gateway.coordinating.lock().await;
+        let _exclusive = gateway.coordinator_lock.lock().await;
         let (mut updates, mut revisions, mut proposals) = (gateway.view.subscribe(), node.subscribe(), JoinSet::new());
         let (mut revision, mut ticks) = (*revisions.borrow(), interval(TICK));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -178,8 +178,8 @@ impl Term {
             if coordinator.needs_ledger() {
                 node.read(|ledger| coordinator.read_ledger(ledger));
             }
-            let wall_clock = millis(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default());
-            let turn = Turn { now, is_leader: self.is_leader(), wall_clock, lag: gateway.pulses.lag(now) };
+            let wall_clock = to_millis(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default());
+            let turn = Turn { now, is_leader: self.is_leader(), wall_clock, lag: gateway.lag_monitor.max_lag(now) };
             for output in coordinator.finish_turn(turn) {
                 self.execute_output(output, &outputs, &mut proposals);
             }
@@ -187,7 +187,7 @@ impl Term {
         }
         gateway.set_failover_blocker(None);
         gateway.count(&[], &[]);
-        gateway.metrics.count_faults(&[]);
+        gateway.metrics.set_fault_gauges(&[]);
     }
 
     fn start_coordinator(&self) -> Coordinator {
@@ -205,7 +205,7 @@ impl Term {
         }
         let changes = self.node.store().changes(after, CHANGES_MAX).unwrap_or_default();
         changes.last().is_none_or(|last| last.revision < newest)
-            || changes.iter().any(|change| Placements::depends_on(&change.event))
+            || changes.iter().any(|change| Placements::is_affected_by(&change.event))
     }
 
     fn execute_output(

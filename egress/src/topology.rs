@@ -16,13 +16,13 @@ pub struct Topology {
 
 /// The topology already sent on one stream.
 #[derive(Default)]
-pub struct Sent {
+pub struct SentTopology {
     digests: Vec<u64>,
     /// The last version that was sent completely.
     version: u64,
 }
 
-impl Sent {
+impl SentTopology {
     /// Records `NodeReport.topology_digests`.
     pub fn handle_report(&mut self, digests: &[u64]) {
         if self.digests.is_empty() {
@@ -50,16 +50,16 @@ impl Topology {
         has_changed
     }
 
-    pub fn has_unsent(&self, sent: &Sent) -> bool {
+    pub fn has_unsent(&self, sent: &SentTopology) -> bool {
         sent.version != self.version
     }
 
     /// Whether routes must wait. An agent would SNAT traffic to the cluster if it had them without a topology.
-    pub fn holds_routes_back(&self, sent: &Sent) -> bool {
+    pub fn must_delay_routes(&self, sent: &SentTopology) -> bool {
         sent.version == 0 && self.version != 0
     }
 
-    pub fn send(&self, sent: &mut Sent, portion: Portion, order: &mut v1::NodeOrder) {
+    pub fn fill_order(&self, sent: &mut SentTopology, portion: Portion, order: &mut v1::NodeOrder) {
         if portion == Portion::Whole {
             (order.topology, sent.version) = (Some(self.whole.clone()), self.version);
             return;
@@ -96,13 +96,13 @@ mod tests {
     /// A new leader sends its topology on a new stream. Returns the number of parts, and the agent's resulting
     /// topology.
     fn connect(agent: &mut Parts, whole: v1::Topology, portion: Portion) -> (usize, Option<v1::Topology>) {
-        let (mut leader, mut sent, mut parts, mut joined) = (Topology::default(), Sent::default(), 0, None);
+        let (mut leader, mut sent, mut parts, mut joined) = (Topology::default(), SentTopology::default(), 0, None);
         sent.handle_report(&agent.digests());
         assert!(leader.set(whole));
         while leader.has_unsent(&sent) {
-            assert!(leader.holds_routes_back(&sent) && joined.is_none());
+            assert!(leader.must_delay_routes(&sent) && joined.is_none());
             let mut order = v1::NodeOrder::default();
-            leader.send(&mut sent, portion, &mut order);
+            leader.fill_order(&mut sent, portion, &mut order);
             assert!(portion != Portion::SomeParts || order.encoded_len() < 20_000, "{}", order.encoded_len());
             parts += order.topology_parts.len();
             agent.join(&mut order);

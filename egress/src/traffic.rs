@@ -90,7 +90,7 @@ impl Traffic {
         for (node, report) in &self.reports {
             let foreign = report.misdirected.iter().filter(|it| find_host(it).is_some_and(|(_, host)| host != node));
             receivers.extend(foreign.map(|address| (address, node)));
-            stalled_at_host.extend(report.stalls.iter().filter(|it| *it.egress_node == **node).map(path_of));
+            stalled_at_host.extend(report.stalls.iter().filter(|it| *it.egress_node == **node).map(path_key));
         }
         for (node, report) in &self.reports {
             for stall in &report.stalls {
@@ -100,10 +100,10 @@ impl Traffic {
                 };
                 // A Node's report is trusted only for its own traffic.
                 let fault = if node == host {
-                    Some(explain_at_host(stall, receivers.get(&stall.address).copied()))
+                    Some(explain_egress_node_stall(stall, receivers.get(&stall.address).copied()))
                 } else if **node == *stall.pod_node && routes.ips_used_on(node).any(|it| it == address) {
                     let is_lost = || self.complete.contains(host) && has_lasted((node.clone(), Some(address)));
-                    explain_at_source(stall, stalled_at_host.contains(&path_of(stall)), is_lost)
+                    explain_pod_node_stall(stall, stalled_at_host.contains(&path_key(stall)), is_lost)
                 } else {
                     None
                 };
@@ -142,12 +142,12 @@ impl Traffic {
     }
 }
 
-fn path_of(stall: &Stall) -> [&str; 3] {
+fn path_key(stall: &Stall) -> [&str; 3] {
     [&stall.address, &stall.pod_node, &stall.egress_node]
 }
 
 /// The fault behind a stall on the Egress Node. `receiver` is another Node that gets replies to its IP.
-fn explain_at_host(stall: &Stall, receiver: Option<&Name>) -> Fault {
+fn explain_egress_node_stall(stall: &Stall, receiver: Option<&Name>) -> Fault {
     let Stall { address, pod_node, egress_node: host, .. } = stall;
     let (kind, message) = match (stall.step(), receiver) {
         (Step::Sent, _) if pod_node == host => return describe_filtered(stall),
@@ -177,7 +177,7 @@ fn explain_at_host(stall: &Stall, receiver: Option<&Name>) -> Fault {
 }
 
 /// The fault behind a stall on the Pods' Node, unless the Egress Node's report explains it.
-fn explain_at_source(stall: &Stall, is_stalled_at_host: bool, is_lost: impl FnOnce() -> bool) -> Option<Fault> {
+fn explain_pod_node_stall(stall: &Stall, is_stalled_at_host: bool, is_lost: impl FnOnce() -> bool) -> Option<Fault> {
     let Stall { pod_node, egress_node: host, .. } = stall;
     if stall.step() == Step::Sent {
         return Some(describe_filtered(stall));

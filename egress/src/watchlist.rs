@@ -15,21 +15,21 @@ use crate::lease::Agent;
 /// Up to this number of Nodes, every agent is watched.
 pub const SMALL_CLUSTER: usize = 64;
 /// The least time between two roll calls. Otherwise heartbeats that are late under load would cause ever more load.
-const ROLL_CALL_PAUSE: Duration = Duration::from_secs(5);
+const ROLL_CALL_INTERVAL_MIN: Duration = Duration::from_secs(5);
 
 pub struct Watchlist {
     small_cluster: usize,
     /// `None` means all Nodes.
     watched: Option<BTreeSet<Name>>,
-    called: Option<Instant>,
+    last_roll_call: Option<Instant>,
 }
 
 impl Watchlist {
     pub fn new(small_cluster: usize) -> Watchlist {
-        Watchlist { small_cluster, watched: None, called: None }
+        Watchlist { small_cluster, watched: None, last_roll_call: None }
     }
 
-    pub fn has(&self, node: &Name) -> bool {
+    pub fn contains(&self, node: &Name) -> bool {
         self.watched.as_ref().is_none_or(|watched| watched.contains(node))
     }
 
@@ -55,19 +55,21 @@ impl Watchlist {
     ///
     /// Then the share of silent agents is known before a lease ends, and no IP is moved from one dead Node to the next.
     /// The failure of a few watched Nodes says nothing about the idle ones, and so costs no work for each of them.
-    pub fn begins_roll_call(&mut self, agents: &BTreeMap<Name, Agent>, lease: Duration, now: Instant) -> bool {
-        if self.called.is_some_and(|at| now < at + ROLL_CALL_PAUSE) {
+    pub fn try_begin_roll_call(&mut self, agents: &BTreeMap<Name, Agent>, lease: Duration, now: Instant) -> bool {
+        if self.last_roll_call.is_some_and(|at| now < at + ROLL_CALL_INTERVAL_MIN) {
             return false;
         }
         let is_new_suspect = |it: &&Agent| {
-            it.is_active() && it.suspect_at(lease) <= now && self.called.is_none_or(|at| it.silent_since(lease) > at)
+            it.is_active()
+                && it.suspicion_deadline(lease) <= now
+                && self.last_roll_call.is_none_or(|at| it.silent_since(lease) > at)
         };
         let suspects: Vec<_> =
             self.watched.iter().flatten().filter_map(|node| agents.get(node)).filter(is_new_suspect).collect();
         let many = self.watched.as_ref().map_or(0, |all| all.len() / 20).max(2);
         let begins = suspects.len() >= many || suspects.iter().any(|it| !it.is_awake());
         if begins {
-            self.called = Some(now);
+            self.last_roll_call = Some(now);
         }
         begins
     }

@@ -22,10 +22,10 @@ use crate::placements::{Host, NO_WITNESS_LABEL, Placements};
 /// A lone witness would keep its own IPs forever if it were cut off.
 const MEMBERS_MIN: usize = 2;
 /// The minimum interval between two changes of the sets, and between two roll calls for the same moment.
-const CHANGE_PAUSE: Duration = Duration::from_secs(1);
-const CALL_PAUSE: Duration = Duration::from_millis(250);
+const CHANGE_INTERVAL_MIN: Duration = Duration::from_secs(1);
+const ROLL_CALL_INTERVAL_MIN: Duration = Duration::from_millis(250);
 /// An agent that reports or answers nothing for this long counts as silent.
-const SILENCE: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A witness vouches for 5 s after an outage. One that has not stopped after this long counts as unresponsive.
 const VOUCHING_MAX: Duration = Duration::from_secs(10);
 /// The key of a set that an agent has reported. Such a set never becomes current, so it needs none.
@@ -33,10 +33,10 @@ const NO_KEY: [u8; 32] = [0; 32];
 
 /// The witness state that an agent has reported on its latest stream.
 #[derive(Debug)]
-struct Testimony {
+struct WitnessState {
     identity: Identity,
     is_open: bool,
-    heard: Instant,
+    last_heartbeat: Instant,
     /// `None` for an older agent. Its successor cannot vouch before it has reported to a leader.
     report: Option<v1::WitnessReport>,
     /// The time of its last vouch, and the time at which it first reported its current generation.
@@ -45,8 +45,8 @@ struct Testimony {
     /// The last time at which it had not vouched for a whole lease, on this stream or an earlier one.
     last_quiet: Instant,
     /// The send time of the last answered roll call, and the order number and send time of the pending one.
-    answered: Option<Instant>,
-    called: Option<(u64, Instant)>,
+    answered_roll_call: Option<Instant>,
+    pending_roll_call: Option<(u64, Instant)>,
     has_config: bool,
 }
 
@@ -56,25 +56,25 @@ pub struct WitnessSets {
     /// All sets that may be in use, oldest first.
     sets: Vec<WitnessSet>,
     proposed: Option<Vec<WitnessSet>>,
-    changed: Instant,
+    changed_at: Instant,
     /// The time by which all leases vouched for by retired sets have ended.
     retired_leases_end: Instant,
     /// Whether this Raft cluster has recorded the sets. If not, the ledger may be restored and lack sets and sessions.
     are_own: bool,
     /// Whether a Node that is missing from the ledger may still renew a lease through these sets.
-    is_in_doubt: bool,
-    testimonies: HashMap<Name, Testimony>,
+    has_unconfirmed_set: bool,
+    witness_reports: HashMap<Name, WitnessState>,
     /// The latest identity under each name.
     identities: HashMap<Name, Identity>,
     /// The time since which each member of each generation is known to be down.
-    gone: HashMap<(u64, Name), Instant>,
+    gone_since: HashMap<(u64, Name), Instant>,
     /// While a set is unconfirmed: the Nodes that reported each generation, and the earliest time of confirmation.
     reporters: HashMap<u64, BTreeSet<Name>>,
     earliest_confirmation: Instant,
     /// The members that an operator has excluded by a label.
     excluded: BTreeSet<Name>,
     /// The latest time for which a roll call is needed.
-    needed: Option<Instant>,
+    roll_call_needed_for: Option<Instant>,
 }
 
 impl WitnessSets {
@@ -84,23 +84,23 @@ impl WitnessSets {
             cluster,
             sets: recorded.map(|it| it.sets.clone()).unwrap_or_default(),
             proposed: None,
-            changed: now,
+            changed_at: now,
             retired_leases_end: now,
             are_own,
-            is_in_doubt: recorded.is_some() && !are_own,
-            testimonies: HashMap::new(),
+            has_unconfirmed_set: recorded.is_some() && !are_own,
+            witness_reports: HashMap::new(),
             identities: HashMap::new(),
-            gone: HashMap::new(),
+            gone_since: HashMap::new(),
             reporters: HashMap::new(),
             earliest_confirmation: now,
             excluded: BTreeSet::new(),
-            needed: None,
+            roll_call_needed_for: None,
         }
     }
 
     /// While this is true, no IP may be assigned to a new Node.
-    pub fn is_in_doubt(&self) -> bool {
-        self.is_in_doubt
+    pub fn has_unconfirmed_set(&self) -> bool {
+        self.has_unconfirmed_set
     }
 
     pub fn is_member(&self, node: &Name) -> bool {
@@ -117,17 +117,17 @@ impl WitnessSets {
     }
 
     /// Records a running agent's identity, which proves that earlier boots of its machine have ended.
-    pub fn note_identity(&mut self, node: &Name, identity: &Identity) {
+    pub fn record_identity(&mut self, node: &Name, identity: &Identity) {
         self.identities.insert(node.clone(), identity.clone());
     }
 
-    pub fn close(&mut self, node: &Name) {
-        self.testimonies.entry(node.clone()).and_modify(|it| it.is_open = false);
+    pub fn close_stream(&mut self, node: &Name) {
+        self.witness_reports.entry(node.clone()).and_modify(|it| it.is_open = false);
     }
 
-    pub fn forget_deleted_nodes(&mut self, decided: &Placements) {
-        self.testimonies.retain(|node, it| it.is_open || decided.nodes.contains_key(node));
-        self.identities.retain(|node, _| decided.nodes.contains_key(node));
+    pub fn forget_deleted_nodes(&mut self, placements: &Placements) {
+        self.witness_reports.retain(|node, it| it.is_open || placements.nodes.contains_key(node));
+        self.identities.retain(|node, _| placements.nodes.contains_key(node));
     }
 
     pub fn handle_report(
@@ -140,22 +140,22 @@ impl WitnessSets {
         let sets = report.as_mut().map(|it| std::mem::take(&mut it.sets)).unwrap_or_default();
         self.learn_sets(node, sets.iter().filter_map(from_message).collect(), now);
         let longest = self.sets.iter().map(longest_lease).max().unwrap_or_default();
-        let Some(it) = self.testimonies.get_mut(node).filter(|it| it.is_open) else {
+        let Some(it) = self.witness_reports.get_mut(node).filter(|it| it.is_open) else {
             // A new agent process restarts its count of vouches.
-            let testimony = Testimony {
+            let witness_state = WitnessState {
                 identity: identity.clone(),
                 is_open: true,
-                heard: now,
+                last_heartbeat: now,
                 report,
                 quiet_since: now,
                 generation_since: now,
-                last_quiet: self.testimonies.get(node).map_or(now, |previous| previous.last_quiet),
-                answered: None,
-                called: None,
+                last_quiet: self.witness_reports.get(node).map_or(now, |previous| previous.last_quiet),
+                answered_roll_call: None,
+                pending_roll_call: None,
                 has_config: false,
             };
-            self.testimonies.insert(node.clone(), testimony);
-            return self.note_identity(node, identity);
+            self.witness_reports.insert(node.clone(), witness_state);
+            return self.record_identity(node, identity);
         };
         let differs =
             |field: fn(&v1::WitnessReport) -> u64| it.report.as_ref().map(field) != report.as_ref().map(field);
@@ -164,8 +164,9 @@ impl WitnessSets {
         it.generation_since = if has_moved_on { now } else { it.generation_since };
         it.last_quiet = if now >= it.quiet_since + longest { now } else { it.last_quiet };
         let received = report.as_ref().map_or(0, |it| it.received);
-        it.answered = it.called.take_if(|(number, _)| received >= *number).map(|(_, at)| at).or(it.answered);
-        (it.report, it.heard) = (report, now);
+        it.answered_roll_call =
+            it.pending_roll_call.take_if(|(number, _)| received >= *number).map(|(_, at)| at).or(it.answered_roll_call);
+        (it.report, it.last_heartbeat) = (report, now);
     }
 
     /// Adds the sets that an agent has from before this cluster.
@@ -182,7 +183,7 @@ impl WitnessSets {
                     continue;
                 }
                 self.sets.push(set.clone());
-                (self.changed, self.is_in_doubt) = (now, true);
+                (self.changed_at, self.has_unconfirmed_set) = (now, true);
             }
             self.reporters.entry(set.generation).or_default().insert(node.clone());
         }
@@ -192,16 +193,16 @@ impl WitnessSets {
     /// Records which members are gone, and starts roll calls for the leases that have ended by `overdue`. Returns
     /// whether that confirms the sets, which cannot happen before `granted_end`, when the grants of previous leaders
     /// end.
-    pub fn review(
+    pub fn update_roll_calls(
         &mut self,
-        decided: &Placements,
+        placements: &Placements,
         overdue: Option<Instant>,
         granted_end: Instant,
         now: Instant,
     ) -> bool {
         // The label is the remedy for an agent that reports falsely, so its reports are ignored.
-        let is_excluded = |node: &Name| decided.nodes.get(node).is_some_and(Host::is_excluded_from_witnesses);
-        if self.is_in_doubt {
+        let is_excluded = |node: &Name| placements.nodes.get(node).is_some_and(Host::is_excluded_from_witnesses);
+        if self.has_unconfirmed_set {
             self.sets.retain(|set| self.reporters.get(&set.generation).is_none_or(|all| !all.iter().all(is_excluded)));
         }
         let is_gone = |set: &WitnessSet, member: &Witness| {
@@ -209,7 +210,7 @@ impl WitnessSets {
             // that were reinstalled since, or never existed.
             let is_successor =
                 |it: &Identity| it.boot != member.boot && (it.machine == member.machine || set.key == NO_KEY);
-            let host = decided.nodes.get(&member.node);
+            let host = placements.nodes.get(&member.node);
             self.identities.get(&member.node).is_some_and(is_successor)
                 || host.is_none_or(|host| {
                     host.uid != member.node_uid || host.is_stopped || host.is_excluded_from_witnesses()
@@ -217,23 +218,24 @@ impl WitnessSets {
         };
         let members = self.sets.iter().flat_map(|set| set.members.iter().map(move |member| (set, member)));
         let gone = members.filter(|(set, it)| is_gone(set, it)).map(|(set, it)| (set.generation, it.node.clone()));
-        self.gone = gone.map(|key| (key.clone(), self.gone.get(&key).copied().unwrap_or(now))).collect();
+        self.gone_since = gone.map(|key| (key.clone(), self.gone_since.get(&key).copied().unwrap_or(now))).collect();
         self.excluded = self.members().filter(|node| is_excluded(node)).cloned().collect();
-        let earliest_confirmation = self.changed.max(granted_end);
+        let earliest_confirmation = self.changed_at.max(granted_end);
         self.earliest_confirmation = earliest_confirmation;
         // Only an agent can report a set that is newer than the backup.
-        let is_cleared =
-            self.is_in_doubt && !self.testimonies.is_empty() && self.have_cleared(earliest_confirmation, now);
-        self.is_in_doubt &= !is_cleared;
-        let doubted = (self.is_in_doubt && now >= earliest_confirmation).then_some(earliest_confirmation);
-        self.needed = overdue.max(doubted).map(|it| it.max(self.changed));
+        let is_cleared = self.has_unconfirmed_set
+            && !self.witness_reports.is_empty()
+            && self.have_cleared(earliest_confirmation, now);
+        self.has_unconfirmed_set &= !is_cleared;
+        let doubted = (self.has_unconfirmed_set && now >= earliest_confirmation).then_some(earliest_confirmation);
+        self.roll_call_needed_for = overdue.max(doubted).map(|it| it.max(self.changed_at));
         is_cleared
     }
 
     /// Whether there was a moment at or after `since` at which no lease renewed by witnesses was valid.
     pub fn have_cleared(&self, since: Instant, now: Instant) -> bool {
-        let since = since.max(self.changed).max(self.retired_leases_end);
-        let spans = |set: &WitnessSet| set.members.iter().filter_map(|it| self.quiet_span(set, it, now)).collect();
+        let since = since.max(self.changed_at).max(self.retired_leases_end);
+        let spans = |set: &WitnessSet| set.members.iter().filter_map(|it| self.vouch_free_span(set, it, now)).collect();
         let spans: Vec<Vec<_>> = self.sets.iter().map(spans).collect();
         let is_clear = |moment: Instant| {
             let quiet = |spans: &Vec<RangeInclusive<Instant>>| spans.iter().filter(|it| it.contains(&moment)).count();
@@ -243,32 +245,33 @@ impl WitnessSets {
     }
 
     /// The period in which no lease that this member vouched for was valid.
-    fn quiet_span(&self, set: &WitnessSet, member: &Witness, now: Instant) -> Option<RangeInclusive<Instant>> {
-        match self.source(set, member, now)? {
-            Source::Agent(it) if it.report.is_none() => Some(it.quiet_since + longest_lease(set)..=now),
-            Source::Agent(it) => Some(it.quiet_since + longest_lease(set)..=it.answered?),
-            Source::Gone(since) => Some(since + longest_lease(set)..=now),
+    fn vouch_free_span(&self, set: &WitnessSet, member: &Witness, now: Instant) -> Option<RangeInclusive<Instant>> {
+        match self.find_evidence(set, member, now)? {
+            Evidence::Agent(it) if it.report.is_none() => Some(it.quiet_since + longest_lease(set)..=now),
+            Evidence::Agent(it) => Some(it.quiet_since + longest_lease(set)..=it.answered_roll_call?),
+            Evidence::Gone(since) => Some(since + longest_lease(set)..=now),
         }
     }
 
     /// An agent that still reports overrides an operator's mark that its Node is gone. An open stream alone does not.
-    fn source(&self, set: &WitnessSet, member: &Witness, now: Instant) -> Option<Source<'_>> {
-        let testimony = self.testimonies.get(&member.node).filter(|it| it.identity.boot == member.boot);
-        let testimony = testimony.filter(|_| !self.excluded.contains(&member.node));
-        let gone = self.gone.get(&(set.generation, member.node.clone()));
-        let heard = testimony.map(|it| it.heard);
-        let gone = gone.filter(|_| heard.is_none_or(|at| now > at + SILENCE));
-        gone.map(|since| Source::Gone(heard.unwrap_or(*since).max(*since))).or(testimony.map(Source::Agent))
+    fn find_evidence(&self, set: &WitnessSet, member: &Witness, now: Instant) -> Option<Evidence<'_>> {
+        let witness_state = self.witness_reports.get(&member.node).filter(|it| it.identity.boot == member.boot);
+        let witness_state = witness_state.filter(|_| !self.excluded.contains(&member.node));
+        let gone = self.gone_since.get(&(set.generation, member.node.clone()));
+        let last_heartbeat = witness_state.map(|it| it.last_heartbeat);
+        let gone = gone.filter(|_| last_heartbeat.is_none_or(|at| now > at + RESPONSE_TIMEOUT));
+        gone.map(|since| Evidence::Gone(last_heartbeat.unwrap_or(*since).max(*since)))
+            .or(witness_state.map(Evidence::Agent))
     }
 
     /// When the last lease ends that a set has vouched for. `None` while a majority of it may vouch again.
     fn last_lease_end(&self, set: &WitnessSet, now: Instant) -> Option<Instant> {
-        let last_vouches = set.members.iter().filter_map(|member| match self.source(set, member, now)? {
-            Source::Agent(it) => {
+        let last_vouches = set.members.iter().filter_map(|member| match self.find_evidence(set, member, now)? {
+            Evidence::Agent(it) => {
                 let has_left = it.report.as_ref().is_none_or(|it| it.generation > set.generation);
                 has_left.then_some(it.generation_since.min(it.quiet_since))
             }
-            Source::Gone(since) => (now >= since + longest_lease(set)).then_some(since),
+            Evidence::Gone(since) => (now >= since + longest_lease(set)).then_some(since),
         });
         let mut ends: Vec<_> = last_vouches.map(|at| at + longest_lease(set)).collect();
         ends.sort_unstable();
@@ -279,23 +282,26 @@ impl WitnessSets {
         self.members().any(|node| agents.get(node).is_some_and(Agent::is_stopping))
     }
 
-    /// The row to propose, if it differs from the ledger's. Call [`WitnessSets::recorded`] before the next proposal.
+    /// The row to propose, if it differs from the ledger's. Call [`WitnessSets::commit_proposal`] before the next proposal.
     ///
     /// `blank` has the lease, a new key, and the wall-clock time as a generation that is above those of lost sets.
-    pub fn propose(
+    pub fn prepare_proposal(
         &mut self,
         agents: &BTreeMap<Name, Agent>,
-        decided: &Placements,
+        placements: &Placements,
         isolated: &BTreeSet<Name>,
         blank: &WitnessSet,
         now: Instant,
     ) -> Option<Witnesses> {
         let is_urgent = self.has_stopping_member(agents);
-        if self.proposed.is_some() || self.is_in_doubt || (now < self.changed + CHANGE_PAUSE && !is_urgent) {
+        if self.proposed.is_some()
+            || self.has_unconfirmed_set
+            || (now < self.changed_at + CHANGE_INTERVAL_MIN && !is_urgent)
+        {
             return None;
         }
         // A new set would postpone the clearing of a lease by a roll call.
-        let may_add = self.needed.is_none() || is_urgent;
+        let may_add = self.roll_call_needed_for.is_none() || is_urgent;
         if !may_add && !self.are_own {
             return None;
         }
@@ -311,16 +317,16 @@ impl WitnessSets {
         }
         sets.extend(current.cloned());
         if may_add && sets.len() < Witnesses::SETS_MAX {
-            sets.extend(self.next_set(agents, decided, isolated, blank, now));
+            sets.extend(self.next_set(agents, placements, isolated, blank, now));
         }
         self.proposed = Some(sets).filter(|sets| *sets != self.sets);
         Some(Witnesses { cluster: self.cluster, sets: self.proposed.clone()? })
     }
 
-    pub fn recorded(&mut self, now: Instant) {
+    pub fn commit_proposal(&mut self, now: Instant) {
         if let Some(sets) = self.proposed.take() {
-            (self.sets, self.are_own, self.changed) = (sets, true, now);
-            self.testimonies.values_mut().for_each(|it| it.has_config = false);
+            (self.sets, self.are_own, self.changed_at) = (sets, true, now);
+            self.witness_reports.values_mut().for_each(|it| it.has_config = false);
         }
     }
 
@@ -329,30 +335,30 @@ impl WitnessSets {
         self.proposed = None;
     }
 
-    pub fn to_call(&self, now: Instant) -> impl Iterator<Item = &Name> {
-        self.members().filter(move |node| self.is_to_call(node, now))
+    pub fn members_to_poll(&self, now: Instant) -> impl Iterator<Item = &Name> {
+        self.members().filter(move |node| self.needs_poll(node, now))
     }
 
-    fn is_to_call(&self, node: &Name, now: Instant) -> bool {
-        self.needed.zip(self.testimonies.get(node)).is_some_and(|(needed, it)| {
-            let is_stale = it.answered.is_none_or(|at| at < needed || now >= at + CALL_PAUSE);
+    fn needs_poll(&self, node: &Name, now: Instant) -> bool {
+        self.roll_call_needed_for.zip(self.witness_reports.get(node)).is_some_and(|(needed, it)| {
+            let is_stale = it.answered_roll_call.is_none_or(|at| at < needed || now >= at + ROLL_CALL_INTERVAL_MIN);
             let is_member = || self.members().any(|it| it == node);
-            it.is_open && it.report.is_some() && it.called.is_none() && is_stale && is_member()
+            it.is_open && it.report.is_some() && it.pending_roll_call.is_none() && is_stale && is_member()
         })
     }
 
     pub fn has_unsent(&self, node: &Name, now: Instant) -> bool {
-        let lacks_config = |it: &Testimony| it.is_open && it.report.is_some() && !it.has_config;
-        (self.are_own && self.testimonies.get(node).is_some_and(lacks_config)) || self.is_to_call(node, now)
+        let lacks_config = |it: &WitnessState| it.is_open && it.report.is_some() && !it.has_config;
+        (self.are_own && self.witness_reports.get(node).is_some_and(lacks_config)) || self.needs_poll(node, now)
     }
 
     /// Adds the unsent witness configuration and any roll call to an order.
-    pub fn send(&mut self, node: &Name, order: &mut v1::NodeOrder, now: Instant) {
-        let is_to_call = self.is_to_call(node, now);
+    pub fn fill_order(&mut self, node: &Name, order: &mut v1::NodeOrder, now: Instant) {
+        let is_to_call = self.needs_poll(node, now);
         order.report_now |= is_to_call;
         let is_retiring = self.sets.len() > 1 && self.depends_on(node);
-        let Some(it) = self.testimonies.get_mut(node).filter(|it| it.is_open) else { return };
-        it.called = it.called.or(is_to_call.then_some((order.number, now)));
+        let Some(it) = self.witness_reports.get_mut(node).filter(|it| it.is_open) else { return };
+        it.pending_roll_call = it.pending_roll_call.or(is_to_call.then_some((order.number, now)));
         if let Some(current) = self.sets.last().filter(|_| self.are_own && it.report.is_some())
             && !std::mem::replace(&mut it.has_config, true)
         {
@@ -369,13 +375,13 @@ impl WitnessSets {
     }
 
     /// The reason why no lease can be cleared, with the remedy. `None` if a blocking quorum of each set responds.
-    pub fn blocker(&self, now: Instant) -> Option<String> {
+    pub fn failover_blocker(&self, now: Instant) -> Option<String> {
         let mut unresponsive = BTreeSet::new();
         for set in &self.sets {
             let failing: Vec<_> = set.members.iter().filter(|it| !self.is_responsive(set, it, now)).collect();
             if set.members.len() - failing.len() < blocking_quorum(set) {
                 unresponsive.extend(failing.into_iter().map(|it| &*it.node));
-            } else if self.is_in_doubt && now > self.earliest_confirmation + VOUCHING_MAX {
+            } else if self.has_unconfirmed_set && now > self.earliest_confirmation + VOUCHING_MAX {
                 // Enough members answer, but the set has a long lease, which only one Node claims.
                 let reporters = self.reporters.get(&set.generation).filter(|all| all.len() == 1);
                 let is_long = now < self.earliest_confirmation + longest_lease(set);
@@ -391,22 +397,22 @@ impl WitnessSets {
 
     /// Whether a member would help to clear a lease that ended now.
     fn is_responsive(&self, set: &WitnessSet, member: &Witness, now: Instant) -> bool {
-        match self.source(set, member, now) {
+        match self.find_evidence(set, member, now) {
             None => false,
-            Some(Source::Gone(_)) => true,
-            Some(Source::Agent(it)) => {
+            Some(Evidence::Gone(_)) => true,
+            Some(Evidence::Agent(it)) => {
                 it.is_open
-                    && now < it.heard + longest_lease(set)
+                    && now < it.last_heartbeat + longest_lease(set)
                     && now < it.last_quiet + longest_lease(set) + VOUCHING_MAX
-                    && it.called.is_none_or(|(_, at)| now <= at + SILENCE)
+                    && it.pending_roll_call.is_none_or(|(_, at)| now <= at + RESPONSE_TIMEOUT)
             }
         }
     }
 }
 
 /// The leader's evidence about a member.
-enum Source<'a> {
-    Agent(&'a Testimony),
+enum Evidence<'a> {
+    Agent(&'a WitnessState),
     Gone(Instant),
 }
 

@@ -13,15 +13,15 @@ use crate::limits::Limits;
 use crate::pool::{Close, Connection, Pool};
 
 /// The minimum interval between two warnings of one kind. A client may cause thousands in a second.
-const WARN_EVERY: Duration = Duration::from_secs(10);
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Rate-limits a warning.
 #[derive(Default)]
-pub struct Warning(Option<Instant>);
+pub struct WarningLimiter(Option<Instant>);
 
-impl Warning {
-    pub fn is_due(&mut self) -> bool {
-        let is_due = self.0.is_none_or(|at| at.elapsed() >= WARN_EVERY);
+impl WarningLimiter {
+    pub fn should_log(&mut self) -> bool {
+        let is_due = self.0.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL);
         if is_due {
             self.0 = Some(Instant::now());
         }
@@ -38,8 +38,8 @@ struct State {
     last_id: u64,
     anonymous: Pool<IpAddr>,
     authenticated: Pool<String>,
-    anonymous_full: Warning,
-    authenticated_full: Warning,
+    anonymous_full: WarningLimiter,
+    authenticated_full: WarningLimiter,
 }
 
 impl Admission {
@@ -48,18 +48,18 @@ impl Admission {
             last_id: 0,
             anonymous: Pool::new(),
             authenticated: Pool::new(),
-            anonymous_full: Warning::default(),
-            authenticated_full: Warning::default(),
+            anonymous_full: WarningLimiter::default(),
+            authenticated_full: WarningLimiter::default(),
         };
         Admission { limits, state: Mutex::new(state) }
     }
 
     /// At the limit, this closes another anonymous connection.
-    pub fn enter(self: &Arc<Admission>, from: IpAddr, socket: Arc<dyn Close>) -> Ticket {
+    pub fn admit_anonymous(self: &Arc<Admission>, from: IpAddr, socket: Arc<dyn Close>) -> Ticket {
         let (mut state, limit) = (self.state.lock(), self.limits.anonymous);
         if state.anonymous.len() >= limit
             && let Some(from) = state.anonymous.close_oldest_of_largest()
-            && state.anonymous_full.is_due()
+            && state.anonymous_full.should_log()
         {
             warn!(%from, limit, "too many unauthenticated connections; closing the oldest");
         }
@@ -74,7 +74,7 @@ impl Admission {
     }
 
     /// Closes the anonymous connections that have timed out. Returns the earliest time at which the next one can.
-    pub fn expire(&self) -> Instant {
+    pub fn close_expired(&self) -> Instant {
         let (mut state, now) = (self.state.lock(), Instant::now());
         while let Some((id, accepted)) = state.anonymous.oldest() {
             if accepted + self.limits.timeout > now {
@@ -104,7 +104,7 @@ impl Ticket {
         }
         if state.authenticated.len() > limit
             && let Some(client) = state.authenticated.close_newest_of_largest()
-            && state.authenticated_full.is_due()
+            && state.authenticated_full.should_log()
         {
             warn!(client, limit, "too many authenticated connections for the open file limit; closing one");
         }

@@ -11,11 +11,11 @@ use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout_at};
 
-use crate::admission::{Admission, Warning};
+use crate::admission::{Admission, WarningLimiter};
 use crate::limits::Limits;
 use crate::socket::Socket;
 
-const PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The most connections that wait to be accepted: Linux's default `somaxconn`.
 pub(crate) const BACKLOG: u32 = 4_096;
 
@@ -32,7 +32,7 @@ impl Accept for TcpListener {
     type Stream = TcpStream;
 
     fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<io::Result<(TcpStream, SocketAddr)>> {
-        TcpListener::poll_accept(self, cx).map_ok(|(stream, from)| (without_delay(stream), unmap_ipv4(from)))
+        TcpListener::poll_accept(self, cx).map_ok(|(stream, from)| (with_nodelay(stream), unmap_ipv4(from)))
     }
 }
 
@@ -51,7 +51,7 @@ fn unmap_ipv4(mut address: SocketAddr) -> SocketAddr {
     address
 }
 
-fn without_delay(stream: TcpStream) -> TcpStream {
+fn with_nodelay(stream: TcpStream) -> TcpStream {
     // Without it the connection works, but slower.
     drop(stream.set_nodelay(true));
     stream
@@ -61,13 +61,13 @@ fn without_delay(stream: TcpStream) -> TcpStream {
 pub struct Listener<L> {
     pub(crate) socket: L,
     admission: Arc<Admission>,
-    failure: Warning,
+    failure: WarningLimiter,
 }
 
 impl<L: Accept> Listener<L> {
     /// Wraps a listening socket.
     pub fn new(socket: L, limits: Limits) -> Listener<L> {
-        Listener { socket, admission: Arc::new(Admission::new(limits)), failure: Warning::default() }
+        Listener { socket, admission: Arc::new(Admission::new(limits)), failure: WarningLimiter::default() }
     }
 
     /// The next connection, which is anonymous. It retries after every error, and is cancel safe.
@@ -75,7 +75,7 @@ impl<L: Accept> Listener<L> {
     /// Anonymous connections time out only while this is awaited.
     pub async fn accept(&mut self) -> (Socket<L::Stream>, SocketAddr) {
         loop {
-            let next_timeout = self.admission.expire();
+            let next_timeout = self.admission.close_expired();
             if self.admission.is_full() {
                 // A burst must not push out a connection before its task has had a turn.
                 yield_now().await;
@@ -83,10 +83,10 @@ impl<L: Accept> Listener<L> {
             match timeout_at(next_timeout, poll_fn(|cx| self.socket.poll_accept(cx))).await {
                 Ok(Ok((stream, from))) => return (Socket::new(stream, from.ip(), &self.admission), from),
                 Ok(Err(error)) => {
-                    if self.failure.is_due() {
+                    if self.failure.should_log() {
                         tracing::warn!(%error, "failed to accept a connection; retrying");
                     }
-                    sleep(PAUSE).await;
+                    sleep(ACCEPT_RETRY_DELAY).await;
                 }
                 Err(_) => {}
             }
@@ -101,7 +101,7 @@ impl Listener<TcpListener> {
         let Ok(socket) = self.socket.into_std() else { return Vec::new() };
         let admit = |(stream, from): (std::net::TcpStream, SocketAddr)| {
             let stream = stream.set_nonblocking(true).and_then(|()| TcpStream::from_std(stream)).ok()?;
-            Some((Socket::new(without_delay(stream), from.ip(), &self.admission), unmap_ipv4(from)))
+            Some((Socket::new(with_nodelay(stream), from.ip(), &self.admission), unmap_ipv4(from)))
         };
         (0..BACKLOG).map_while(|_| socket.accept().ok()).filter_map(admit).collect()
     }

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 /// Clients with up to this many connections rank alike. Otherwise a flood of one connection from each of many addresses
 /// would push out an agent, which has two.
-const FEW: usize = 8;
+const SMALL_CLIENT_CONNECTIONS: usize = 8;
 
 /// Closes a connection.
 pub trait Close: Send + Sync {
@@ -67,13 +67,18 @@ impl<Client: Clone + Ord> Pool<Client> {
 
     /// Closes the oldest connection of the client that has the most.
     pub fn close_oldest_of_largest(&mut self) -> Option<Client> {
-        let (_, id) = self.by_client.values().map(|ids| (ids.len().max(FEW), Reverse(ids.first().copied()))).max()?;
+        let (_, id) = self
+            .by_client
+            .values()
+            .map(|ids| (ids.len().max(SMALL_CLIENT_CONNECTIONS), Reverse(ids.first().copied())))
+            .max()?;
         self.close(id.0?)
     }
 
     /// Closes the newest connection of the client that has the most.
     pub fn close_newest_of_largest(&mut self) -> Option<Client> {
-        let (_, id) = self.by_client.values().map(|ids| (ids.len().max(FEW), ids.last().copied())).max()?;
+        let (_, id) =
+            self.by_client.values().map(|ids| (ids.len().max(SMALL_CLIENT_CONNECTIONS), ids.last().copied())).max()?;
         self.close(id?)
     }
 }

@@ -39,7 +39,7 @@ impl<S: Send + 'static> Socket<S> {
     pub(crate) fn new(stream: S, from: std::net::IpAddr, admission: &Arc<Admission>) -> Socket<S> {
         let wakers = [Waker::noop().clone(), Waker::noop().clone()];
         let shared = Arc::new(Mutex::new(Shared { stream: Some(stream), wakers }));
-        Socket { ticket: admission.enter(from, shared.clone()), shared }
+        Socket { ticket: admission.admit_anonymous(from, shared.clone()), shared }
     }
 }
 

@@ -13,10 +13,10 @@ use tokio::task::JoinSet;
 
 use crate::controller::{Controller, Replicas};
 use crate::egress::{self, ColdStart, GatewayOptions};
-use crate::files::{self, at};
+use crate::files::{self, with_path};
 use crate::health::Health;
-use crate::ipam::add::Adds;
-use crate::ipam::host::{Claim, hardware};
+use crate::ipam::add::AddServer;
+use crate::ipam::host::{DirectoryLock, read_product_uuid};
 use crate::ipam::install::{Installation, Task};
 use crate::ipam::journal::Journal;
 use crate::ipam::sync::JournalSync;
@@ -49,7 +49,7 @@ impl Options {
 
 /// Removes the Egress gateway's state from the kernel. Fails while an agent is running.
 pub fn cleanup(run_dir: &Path) -> io::Result<()> {
-    let _alone = Claim::take(run_dir, "boot")?;
+    let _alone = DirectoryLock::acquire(run_dir, "boot")?;
     egress::cleanup(run_dir)
 }
 
@@ -64,34 +64,35 @@ pub fn run(options: Options, stop: Pin<Box<dyn Future<Output = ()>>>) -> Pin<Box
 async fn run_until(options: Options, stop: impl Future<Output = ()>) -> io::Result<()> {
     let Options { node, replicas, data_dir, run_dir, add_wait, installation, mut gateway, metrics_listen } = options;
     holdfast_listener::raise_open_files();
-    let (machine, boot) = (Claim::take(&data_dir, "machine")?, Claim::take(&run_dir, "boot")?);
-    let agent = AgentId { node, machine: machine.id.clone() + &hardware(), boot: boot.id.clone() };
+    let (machine, boot) = (DirectoryLock::acquire(&data_dir, "machine")?, DirectoryLock::acquire(&run_dir, "boot")?);
+    let agent = AgentId { node, machine: machine.id.clone() + &read_product_uuid(), boot: boot.id.clone() };
     let (node, directory) = (agent.node.clone(), Directory(data_dir));
-    let group = Arc::new(Controller::new(replicas, agent)?);
+    let controller = Arc::new(Controller::new(replicas, agent)?);
     let cold_start = || ColdStart::open(node.clone(), directory.clone());
     if let Some(options) = gateway.take_if(|_| installation.task == Task::Uninstall) {
         let give_up = std::future::ready(Duration::ZERO);
-        egress::run(options, group.clone(), run_dir.clone(), cold_start()?, Arc::default(), give_up).await?;
+        egress::run(options, controller.clone(), run_dir.clone(), cold_start()?, Arc::default(), give_up).await?;
         egress::cleanup(&run_dir)?;
     }
     if gateway.is_none() {
-        ColdStart::forget(&directory)?;
+        ColdStart::remove_checkpoint(&directory)?;
     }
     let journal = Arc::new(Journal::open(directory.clone(), boot.id.clone())?);
     let health = Arc::new(Health::new(journal.clone(), gateway.as_ref().map(|_| Arc::default())));
     let (socket, bell) = (journal.directory.socket(), journal.directory.bell());
-    files::remove(&socket).and(files::remove(&bell))?;
-    let socket = UnixListener::bind(&socket).map_err(at(&socket))?;
-    let bell = UnixDatagram::bind(&bell).map_err(at(&bell))?;
+    files::remove_if_exists(&socket).and(files::remove_if_exists(&bell))?;
+    let socket = UnixListener::bind(&socket).map_err(with_path(&socket))?;
+    let bell = UnixDatagram::bind(&bell).map_err(with_path(&bell))?;
     if installation.task == Task::Install {
-        installation.put_plugins()?;
+        installation.install_plugins()?;
     }
     let mut tasks = JoinSet::new();
     if let Some(address) = metrics_listen {
         let unbound = |error| io::Error::other(format!("metrics-listen: {address}: {error}"));
         tasks.spawn(health.clone().serve(holdfast_listener::bind_tcp(&address).await.map_err(unbound)?));
     }
-    let adds = Adds { group: group.clone(), journal: journal.clone(), health: health.clone(), wait: add_wait };
+    let adds =
+        AddServer { controller: controller.clone(), journal: journal.clone(), health: health.clone(), wait: add_wait };
     tasks.spawn(adds.serve(socket));
     let gateway = gateway.zip(health.gateway.clone());
     let until_stopped = async {
@@ -104,11 +105,11 @@ async fn run_until(options: Options, stop: impl Future<Output = ()>) -> io::Resu
             stop.await;
             last_lease
         };
-        egress::run(options, group.clone(), run_dir, cold_start()?, state, stop).await
+        egress::run(options, controller.clone(), run_dir, cold_start()?, state, stop).await
     };
     // The session syncs files. It runs on the caller's thread, so that no ADD waits for that.
     let session = async {
-        JournalSync { group: group.clone(), journal, health, installation }.run(bell).await;
+        JournalSync { controller: controller.clone(), journal, health, installation }.run(bell).await;
         // A DaemonSet would restart an agent that exits.
         std::future::pending().await
     };

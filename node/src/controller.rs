@@ -14,12 +14,12 @@ use holdfast_api::{Access, Client, ClientError, v1};
 use holdfast_cni::{Add, Address, AttachmentId, Pod, Record};
 use parking_lot::Mutex;
 
-use crate::files::at;
+use crate::files::with_path;
 
 /// The timeout for one replica. A leader responds within 2 s, even if the request is pending.
-pub const ANSWER: Duration = Duration::from_secs(3);
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout of a TLS handshake. With the connect timeout, it adds up to [`RESPONSE_TIMEOUT`].
-const HANDSHAKE: Duration = Duration::from_secs(2);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The most attachments in one Detach call.
 pub const DETACH_MAX: usize = 64;
 /// Longer than any heartbeat interval. In a large cluster, pings would cost the leader as much as heartbeats.
@@ -37,40 +37,41 @@ pub struct Replicas {
 }
 
 impl Replicas {
-    pub(crate) fn token(&self) -> io::Result<Option<String>> {
-        let read = |file: &PathBuf| std::fs::read_to_string(file).map(|text| text.trim().to_owned()).map_err(at(file));
+    pub(crate) fn read_token(&self) -> io::Result<Option<String>> {
+        let read =
+            |file: &PathBuf| std::fs::read_to_string(file).map(|text| text.trim().to_owned()).map_err(with_path(file));
         self.token_file.as_ref().map(read).transpose()
     }
 
-    pub(crate) fn client(&self, token: Option<String>, handshake: Duration) -> io::Result<Arc<Client>> {
+    pub(crate) fn build_client(&self, token: Option<String>, handshake: Duration) -> io::Result<Arc<Client>> {
         let (ping_after, handshake_timeout) = (Some(PING_AFTER), Some(handshake));
         let access = Access { token, ping_after, handshake_timeout, ..self.access.clone() };
         let client = Client::with_access(&self.endpoints, &access);
-        let timeout = self.endpoints.iter().map(|_| ANSWER).sum();
+        let timeout = self.endpoints.iter().map(|_| RESPONSE_TIMEOUT).sum();
         Ok(Arc::new(client.map_err(io::Error::other)?.with_timeout(timeout)))
     }
 }
 
 /// The error of a call to the controller.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Undone {
+pub enum ControllerError {
     /// No replica gave a definite response.
     #[error("the Holdfast controller is unreachable: {0}")]
-    Away(String),
+    Unreachable(String),
     /// The request is pending, and should be retried.
     #[error("{0}")]
-    NotYet(String),
+    Pending(String),
     /// The controller rejected the request.
     #[error("{0}")]
     Refused(String),
 }
 
-impl From<ClientError> for Undone {
-    fn from(error: ClientError) -> Undone {
+impl From<ClientError> for ControllerError {
+    fn from(error: ClientError) -> ControllerError {
         match error {
-            ClientError::Refused { .. } | ClientError::Invalid { .. } => Undone::Refused(error.to_string()),
+            ClientError::Refused { .. } | ClientError::Invalid { .. } => ControllerError::Refused(error.to_string()),
             // An expired token or a full disk is no rejection of the attachment.
-            _ => Undone::Away(error.to_string()),
+            _ => ControllerError::Unreachable(error.to_string()),
         }
     }
 }
@@ -96,14 +97,14 @@ pub struct Attached {
 
 impl Controller {
     pub fn new(replicas: Replicas, agent: v1::AgentId) -> io::Result<Controller> {
-        let token = replicas.token()?;
-        let client = Mutex::new((token.clone(), replicas.client(token, HANDSHAKE)?));
+        let token = replicas.read_token()?;
+        let client = Mutex::new((token.clone(), replicas.build_client(token, HANDSHAKE_TIMEOUT)?));
         Ok(Controller { replicas, agent, client, names: Mutex::default(), pause_ms: AtomicU32::new(0) })
     }
 
     /// Reloads the token and the certificates. After an error, the previous ones stay in use.
-    pub fn refresh(&self) -> io::Result<()> {
-        let token = self.replicas.token()?;
+    pub fn reload_credentials(&self) -> io::Result<()> {
+        let token = self.replicas.read_token()?;
         if self.client.lock().0 != token {
             let client = Client::clone(&self.client()).with_token(token.clone()).map_err(io::Error::other)?;
             *self.client.lock() = (token, Arc::new(client));
@@ -112,12 +113,16 @@ impl Controller {
         credentials.map_or(Ok(()), |it| it.refresh().map(drop).map_err(io::Error::other))
     }
 
-    pub fn pause(&self) -> Duration {
+    pub fn heartbeat_interval(&self) -> Duration {
         ipam_pause(self.pause_ms.load(Ordering::Relaxed))
     }
 
     /// Returns the Node's attachments in the ledger, unless their number equals `expected`.
-    pub async fn heartbeat(&self, expected: Option<usize>, problems: &[String]) -> Result<Option<Vec<Record>>, Undone> {
+    pub async fn heartbeat(
+        &self,
+        expected: Option<usize>,
+        problems: &[String],
+    ) -> Result<Option<Vec<Record>>, ControllerError> {
         let request = v1::HeartbeatRequest {
             agent: Some(self.agent.clone()),
             recorded: expected.map(|it| it as u64),
@@ -129,26 +134,26 @@ impl Controller {
             self.names.lock().insert(record.add.id.clone(), name);
             record
         };
-        Ok(answer.listed.then(|| answer.attachments.into_iter().filter_map(record).map(note_name).collect()))
+        Ok(answer.listed.then(|| answer.attachments.into_iter().filter_map(parse_record).map(note_name).collect()))
     }
 
     /// `in_use`: the sandbox has the requested addresses already.
-    pub async fn attach(&self, add: &Add, in_use: bool) -> Result<Attached, Undone> {
-        let mut answer = self.client().attach(self.attach_request(add, in_use)).await?;
+    pub async fn attach(&self, add: &Add, in_use: bool) -> Result<Attached, ControllerError> {
+        let mut answer = self.client().attach(self.build_attach_request(add, in_use)).await?;
         if answer.detached {
             self.names.lock().insert(add.id.clone(), renamed(add.id.container(), rand::random()));
-            answer = self.client().attach(self.attach_request(add, in_use)).await?;
+            answer = self.client().attach(self.build_attach_request(add, in_use)).await?;
         }
         if answer.addresses.is_empty() {
-            return Err(Undone::NotYet(answer.waits_for));
+            return Err(ControllerError::Pending(answer.waits_for));
         }
-        let addresses =
-            addresses(&answer.addresses).ok_or_else(|| Undone::Away(format!("invalid response: {answer:?}")))?;
+        let addresses = parse_addresses(&answer.addresses)
+            .ok_or_else(|| ControllerError::Unreachable(format!("invalid response: {answer:?}")))?;
         // An older leader sends no UID, and accepts no request without one.
         Ok(Attached { addresses, pod_uid: if add.pod.uid.is_empty() { answer.pod_uid } else { add.pod.uid.clone() } })
     }
 
-    fn attach_request(&self, add: &Add, in_use: bool) -> v1::AttachRequest {
+    fn build_attach_request(&self, add: &Add, in_use: bool) -> v1::AttachRequest {
         let Add { id, pod, network, netns, pools, requested } = add.clone();
         let Pod { namespace: pod_namespace, name: pod_name, uid: pod_uid } = pod;
         let sandbox =
@@ -158,7 +163,7 @@ impl Controller {
     }
 
     /// `conflicts`: the addresses of these attachments that another host has, each with its MAC address.
-    pub async fn detach(&self, ids: &[AttachmentId], conflicts: Vec<(IpAddr, String)>) -> Result<(), Undone> {
+    pub async fn detach(&self, ids: &[AttachmentId], conflicts: Vec<(IpAddr, String)>) -> Result<(), ControllerError> {
         let conflicts = conflicts.into_iter().map(|(address, mac)| (address.to_string(), mac)).collect();
         let request = v1::DetachRequest {
             agent: Some(self.agent.clone()),
@@ -170,7 +175,7 @@ impl Controller {
         Ok(())
     }
 
-    pub async fn leave(&self) -> Result<(), Undone> {
+    pub async fn leave(&self) -> Result<(), ControllerError> {
         self.client().leave(v1::LeaveRequest { agent: Some(self.agent.clone()) }).await?;
         Ok(())
     }
@@ -185,7 +190,7 @@ impl Controller {
     }
 }
 
-fn addresses(messages: &[v1::InterfaceAddress]) -> Option<Vec<Address>> {
+fn parse_addresses(messages: &[v1::InterfaceAddress]) -> Option<Vec<Address>> {
     let read = |it: &v1::InterfaceAddress| {
         Some(Address { address: it.address.parse().ok()?, gateway: it.gateway.parse().ok()? })
     };
@@ -193,12 +198,12 @@ fn addresses(messages: &[v1::InterfaceAddress]) -> Option<Vec<Address>> {
 }
 
 /// Returns the ledger's container name and the record. `None` for a malformed attachment.
-fn record(message: v1::heartbeat_response::Recorded) -> Option<(String, Record)> {
+fn parse_record(message: v1::heartbeat_response::Recorded) -> Option<(String, Record)> {
     let v1::Sandbox { id, network, pod_namespace: namespace, pod_name: name, pod_uid: uid, netns } = message.sandbox?;
     let v1::SandboxId { container, interface } = id?;
     let id = AttachmentId::new(container_id(&container), &interface).ok()?;
     let add = Add { id, pod: Pod { namespace, name, uid }, network, netns, pools: Vec::new(), requested: Vec::new() };
-    let addresses = addresses(&message.addresses)?;
+    let addresses = parse_addresses(&message.addresses)?;
     Some((
         container,
         Record { add, addresses, boot: message.boot, began: SystemTime::now(), recorded: true, unseen_netns: None },

@@ -6,12 +6,12 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 /// Adds the path to an error's message.
-pub fn at(path: &Path) -> impl Fn(io::Error) -> io::Error {
+pub fn with_path(path: &Path) -> impl Fn(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
 /// Replaces a file atomically and durably, unless it already has this content. A running binary is not disturbed.
-pub fn put(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
+pub fn write_atomically(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     if fs::read(path).is_ok_and(|present| present == content) {
         return Ok(());
     }
@@ -27,12 +27,12 @@ pub fn put(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
         fs::rename(&new, path)?;
         File::open(folder)?.sync_all()
     };
-    write().map_err(at(path))
+    write().map_err(with_path(path))
 }
 
-pub fn remove(path: &Path) -> io::Result<()> {
+pub fn remove_if_exists(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(at(path)(error)),
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(with_path(path)(error)),
         _ => Ok(()),
     }
 }

@@ -27,7 +27,7 @@ use crate::ipam::journal::Journal;
 pub struct Health {
     /// Whether the controller accepted the last heartbeat.
     pub has_session: AtomicBool,
-    pub trouble: watch::Sender<Option<String>>,
+    pub not_ready_reason: watch::Sender<Option<String>>,
     pub gateway: Option<Arc<egress::State>>,
     journal: Arc<Journal>,
     adds: Family<[(&'static str, &'static str); 1], Counter>,
@@ -38,7 +38,7 @@ impl Health {
     pub fn new(journal: Arc<Journal>, gateway: Option<Arc<egress::State>>) -> Health {
         Health {
             has_session: AtomicBool::new(false),
-            trouble: watch::Sender::new(Some("the agent is starting".to_owned())),
+            not_ready_reason: watch::Sender::new(Some("the agent is starting".to_owned())),
             gateway,
             journal,
             adds: Family::default(),
@@ -47,27 +47,27 @@ impl Health {
     }
 
     /// Records the result and the duration of an ADD.
-    pub fn added(&self, result: &'static str, took: Duration) {
+    pub fn record_add(&self, result: &'static str, took: Duration) {
         self.adds.get_or_create(&[("result", result)]).inc();
         self.add_seconds.observe(took.as_secs_f64());
     }
 
     /// Serves `/metrics`, `/livez` and `/readyz`.
     pub async fn serve(self: Arc<Health>, listener: TcpListener) -> io::Result<()> {
-        let routes = Router::new().route("/metrics", get(metrics)).route("/readyz", get(ready));
+        let routes = Router::new().route("/metrics", get(handle_metrics)).route("/readyz", get(handle_readyz));
         holdfast_listener::serve_http(listener, routes.route("/livez", get(async || "ok\n")).with_state(self)).await
     }
 }
 
-async fn ready(State(health): State<Arc<Health>>) -> (StatusCode, String) {
-    let trouble = health.trouble.borrow().clone();
-    match trouble.or_else(|| health.gateway.as_ref()?.trouble()) {
+async fn handle_readyz(State(health): State<Arc<Health>>) -> (StatusCode, String) {
+    let trouble = health.not_ready_reason.borrow().clone();
+    match trouble.or_else(|| health.gateway.as_ref()?.not_ready_reason()) {
         Some(why) => (StatusCode::SERVICE_UNAVAILABLE, escape::line(why) + "\n"),
         None => (StatusCode::OK, "ok\n".to_owned()),
     }
 }
 
-async fn metrics(State(health): State<Arc<Health>>) -> impl IntoResponse {
+async fn handle_metrics(State(health): State<Arc<Health>>) -> impl IntoResponse {
     let mut registry = Registry::with_prefix("holdfast_agent");
     let (counts, spooled) = (health.journal.counts(), health.journal.directory.ended().unwrap_or_default().len());
     for (name, help, value) in [
@@ -91,7 +91,7 @@ async fn metrics(State(health): State<Arc<Health>>) -> impl IntoResponse {
     registry.register("adds", "CNI ADD calls by result: group, journal, failed or abandoned", health.adds.clone());
     registry.register_with_unit("add_duration", "Duration of CNI ADD calls", Unit::Seconds, health.add_seconds.clone());
     if let Some(gateway) = &health.gateway {
-        gateway.register(&mut registry);
+        gateway.register_metrics(&mut registry);
     }
     let mut text = String::new();
     encode(&mut text, &registry).expect("writing to a text cannot fail");

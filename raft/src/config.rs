@@ -146,10 +146,10 @@ pub enum LogWrites {
     },
 }
 
-/// The maximum size of the entries in one append, which keeps the append below [`MESSAGE_BYTES`].
-pub(crate) const APPEND_BYTES: usize = 3 << 20;
+/// The maximum size of the entries in one append, which keeps the append below [`MESSAGE_BYTES_MAX`].
+pub(crate) const APPEND_BYTES_MAX: usize = 3 << 20;
 /// The largest message that a replica sends or accepts, in bytes.
-pub(crate) const MESSAGE_BYTES: usize = 8 << 20;
+pub(crate) const MESSAGE_BYTES_MAX: usize = 8 << 20;
 
 impl NodeConfig {
     /// A configuration with the default bounds and timeouts.
@@ -190,7 +190,7 @@ impl NodeConfig {
         if limits.entry_commands == 0 || limits.entries_in_flight == 0 || limits.waiting_commands == 0 {
             return bad("limits", "limits on commands and entries must be at least 1");
         }
-        if limits.entry_bytes == 0 || limits.entry_bytes > APPEND_BYTES * 2 / 3 {
+        if limits.entry_bytes == 0 || limits.entry_bytes > APPEND_BYTES_MAX * 2 / 3 {
             return bad("limits.entry_bytes", "1 to 2097152");
         }
         if self.snapshots.entries == 0 || self.snapshots.log_bytes == 0 || self.snapshots.keep_files == 0 {

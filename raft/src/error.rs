@@ -9,12 +9,12 @@ use holdfast_statemachine::rules::Rules;
 use crate::types::NodeId;
 
 /// The command that empties a replica's data directory. Unlike deleting the files, it can be undone.
-pub(crate) const SET_ASIDE: &str = "`holdfast snapshot set-aside --data-dir DIR`";
+pub(crate) const SET_ASIDE_COMMAND: &str = "`holdfast snapshot set-aside --data-dir DIR`";
 
 /// Recovery instructions for a replica whose data is unusable. A sole member has no peer to copy from.
-fn way_back(name: &str) -> String {
+fn recovery_advice(name: &str) -> String {
     format!(
-        "check `holdfast status`. If the other members have a leader, run {SET_ASIDE}, start this replica, and run \
+        "check `holdfast status`. If the other members have a leader, run {SET_ASIDE_COMMAND}, start this replica, and run \
          `holdfast member replace {name}`. If they have none, see `holdfast recover --help`. If this is the only \
          member, run `holdfast snapshot restore FILE --replace --data-dir DIR` with the newest backup or file of \
          DIR/snapshots. None of these deletes data"
@@ -78,7 +78,7 @@ pub enum Error {
         "{} is missing or empty, but this replica has used it before: if it is on a volume of its own, mount that and \
          restart. If the log is lost for good, {}",
         path.display(),
-        way_back(name)
+        recovery_advice(name)
     )]
     LogLost {
         /// Where the log should be.
@@ -93,7 +93,7 @@ pub enum Error {
     #[error(
         "the log is compacted up to entry {purged}, and neither the ledger nor a snapshot has those entries: if they \
          are on a volume of their own, mount that and restart. If they are lost for good, {}",
-        way_back(name)
+        recovery_advice(name)
     )]
     LogGap {
         /// The last index that was purged from the log.
@@ -142,7 +142,7 @@ pub enum Error {
     #[error(
         "{}: {what}: this replica has stopped, and its data directory is kept for investigation; afterwards, {}",
         path.display(),
-        way_back(name)
+        recovery_advice(name)
     )]
     Diverged {
         /// The data directory.
@@ -165,7 +165,7 @@ pub enum Error {
     },
     /// This replica was removed from the Raft cluster.
     #[error(
-        "{}: {what}: this replica has stopped, and its data directory is kept; to add it again, run {SET_ASIDE}, \
+        "{}: {what}: this replica has stopped, and its data directory is kept; to add it again, run {SET_ASIDE_COMMAND}, \
          start the replica, and run `holdfast member add {name} --address HOST:PORT`",
         path.display()
     )]
@@ -243,7 +243,7 @@ impl Error {
     }
 
     /// Wraps an error of the ledger's store or of a snapshot. `place` names the data that was read.
-    pub(crate) fn store(place: impl Into<String>, error: StoreError) -> Error {
+    pub(crate) fn from_store_error(place: impl Into<String>, error: StoreError) -> Error {
         match error {
             StoreError::Rules { found, known } => Error::NewerRules { place: place.into(), found, known },
             StoreError::Value { source, .. } if source.is_newer() => Error::NewerFormat { place: place.into(), source },
@@ -251,7 +251,7 @@ impl Error {
         }
     }
 
-    pub(crate) fn entry(index: u64, source: CodecError) -> Error {
+    pub(crate) fn undecodable_entry(index: u64, source: CodecError) -> Error {
         if source.is_newer() {
             return Error::NewerFormat { place: format!("entry {index}"), source };
         }
@@ -259,13 +259,13 @@ impl Error {
     }
 
     /// The error for an entry that activates a cluster version which this build does not support.
-    pub(crate) fn entry_beyond(index: u64, found: Rules) -> Error {
+    pub(crate) fn unsupported_entry_version(index: u64, found: Rules) -> Error {
         let place = format!("the Raft cluster from entry {index} on");
         Error::NewerRules { place, found, known: holdfast_statemachine::rules::NEWEST }
     }
 
     /// Whether the data is intact, but only a newer build can read it.
-    pub(crate) fn is_newer(&self) -> bool {
+    pub(crate) fn needs_newer_build(&self) -> bool {
         matches!(self, Error::NewerRules { .. } | Error::NewerFormat { .. })
     }
 }

@@ -25,7 +25,7 @@ impl Default for Lifecycle {
 }
 
 impl Lifecycle {
-    pub(crate) fn stop(&self) {
+    pub(crate) fn request_stop(&self) {
         self.stopping.store(true, Ordering::Release);
     }
 
@@ -34,7 +34,7 @@ impl Lifecycle {
     }
 
     /// From now on the replica rejects peer RPCs.
-    pub(crate) fn close(&self) {
+    pub(crate) fn mark_closed(&self) {
         self.closed.store(true, Ordering::Release);
     }
 
@@ -43,7 +43,7 @@ impl Lifecycle {
     }
 
     /// Only the first error is kept: later ones are its consequences.
-    pub(crate) fn fail(&self, why: &impl ToString) {
+    pub(crate) fn report_fatal(&self, why: &impl ToString) {
         self.failure.send_if_modified(|failure| {
             let is_first = failure.is_none();
             if is_first {
@@ -55,8 +55,8 @@ impl Lifecycle {
     }
 
     /// Reports a failure to write `what` as fatal.
-    pub(crate) fn fail_to_write(&self, what: &str, why: &str) {
-        self.fail(&format!(
+    pub(crate) fn report_write_failure(&self, what: &str, why: &str) {
+        self.report_fatal(&format!(
             "cannot write {what}: {why}; free up space on the data directory's disk or repair it, then restart the \
              replica"
         ));
@@ -95,14 +95,14 @@ impl Tasks {
         if !self.lifecycle.is_stopping() {
             running.spawn(async move {
                 if let Err(panic) = AssertUnwindSafe(task).catch_unwind().await {
-                    lifecycle.fail(&format!("a task panicked: {}", panic_text(panic.as_ref())));
+                    lifecycle.report_fatal(&format!("a task panicked: {}", panic_text(panic.as_ref())));
                 }
             });
         }
     }
 
     /// Aborts all tasks and waits until they have ended.
-    pub(crate) async fn end(&self) {
+    pub(crate) async fn abort_all(&self) {
         let mut running = std::mem::take(&mut *self.running.lock());
         running.shutdown().await;
     }
@@ -123,7 +123,7 @@ mod tests {
         let tasks = Tasks::new(lifecycle.clone());
         tasks.spawn(async { panic!("row {}", 7) });
         assert_eq!(lifecycle.failure().await, "a task panicked: row 7");
-        lifecycle.fail(&"something else");
+        lifecycle.report_fatal(&"something else");
         assert_eq!(lifecycle.failure().await, "a task panicked: row 7");
     }
 }

@@ -135,7 +135,7 @@ pub struct Build {
 }
 
 impl Build {
-    pub(crate) fn this() -> Build {
+    pub(crate) fn current() -> Build {
         Build { rules: NEWEST, version: env!("CARGO_PKG_VERSION").to_owned() }
     }
 }

@@ -104,7 +104,7 @@ impl Proposal {
     }
 
     /// An entry without bytes, at which the members' rows are compared. It changes no row.
-    pub(crate) fn mark() -> Proposal {
+    pub(crate) fn comparison_mark() -> Proposal {
         Bytes::new().into()
     }
 

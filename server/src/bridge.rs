@@ -15,7 +15,7 @@ use holdfast_k8s_tokens::{NodeTokens, Tokens};
 use holdfast_raft::{Node, ProposeError, Traces};
 use holdfast_statemachine as statemachine;
 use holdfast_statemachine::row::Holder;
-use holdfast_statemachine::store::{Search, Subject, Whose};
+use holdfast_statemachine::store::{Search, SearchKey, Subject};
 use holdfast_statemachine::{Change, Command, Rejection, Revision, StoreError};
 use opentelemetry::KeyValue;
 use tokio::sync::watch;
@@ -26,10 +26,10 @@ use crate::grpc::{Gateway, GatewayOptions, Kubernetes};
 use crate::kubeconfig::Kubeconfig;
 use crate::threads::Threads;
 
-const PROPOSAL: Duration = Duration::from_secs(10);
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The maximum number of history records that are searched for an address's previous holder.
-const HOLDERS: usize = 8;
+const HOLDER_SEARCH_LIMIT: usize = 8;
 
 /// More threads than most machines have cores: building a large pool's status blocks a thread for about 100 ms, and the
 /// failover of a lost Node must not wait for that. The kernel time-slices the threads.
@@ -82,15 +82,15 @@ impl Bridge {
     /// existing allocations were never imported.
     pub async fn run(self, node: Node) -> Unfit {
         let Bridge { threads, client, options, report, pods, .. } = self;
-        threads.run(Box::pin(session::run(Here(node), client, options, report, pods))).await
+        threads.run(Box::pin(session::run(LocalLedger(node), client, options, report, pods))).await
     }
 }
 
 /// Adds the bridge's spans to the traces of one log entry.
 #[derive(Debug)]
-struct OfEntry(Traces);
+struct EntryTrace(Traces);
 
-impl Trace for OfEntry {
+impl Trace for EntryTrace {
     fn status_written(&self, object: &Key, took: Duration) {
         self.0.record("write status", took, &KeyValue::new("holdfast.object", object.to_string()));
     }
@@ -98,9 +98,9 @@ impl Trace for OfEntry {
 
 /// The bridge's access to the ledger of the local replica.
 #[derive(Clone)]
-struct Here(Node);
+struct LocalLedger(Node);
 
-impl Ledger for Here {
+impl Ledger for LocalLedger {
     fn cluster(&self) -> Option<String> {
         self.0.cluster().map(|cluster| cluster.to_string())
     }
@@ -114,7 +114,7 @@ impl Ledger for Here {
     }
 
     async fn propose(&self, commands: Vec<Command>) -> Result<Outcomes, Unproposed> {
-        match self.0.propose_here(commands, Instant::now() + PROPOSAL).await {
+        match self.0.propose_here(commands, Instant::now() + PROPOSAL_TIMEOUT).await {
             Ok(proposed) => Ok(proposed.outcomes),
             Err(ProposeError::NotLeader { .. } | ProposeError::NotReady { .. } | ProposeError::Stopping) => {
                 Err(Unproposed::NotLeader)
@@ -137,13 +137,13 @@ impl Ledger for Here {
     }
 
     fn trace(&self, index: u64) -> Option<Arc<dyn Trace>> {
-        Some(Arc::new(OfEntry(self.0.traces(index)?)))
+        Some(Arc::new(EntryTrace(self.0.traces(index)?)))
     }
 
     fn held_before(&self, address: IpAddr) -> Option<Holder> {
         // What was released before a restore may have been allocated again in the interval that was lost.
-        let search = Search { is_recent: true, ..Search::page(None, HOLDERS) };
-        let intervals = self.0.store().intervals(Whose::Address(address), search).unwrap_or_else(|error| {
+        let search = Search { is_recent: true, ..Search::page(None, HOLDER_SEARCH_LIMIT) };
+        let intervals = self.0.store().intervals(SearchKey::Address(address), search).unwrap_or_else(|error| {
             warn!(%error, "cannot read the history of an address");
             Vec::new()
         });

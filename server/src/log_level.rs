@@ -13,7 +13,7 @@ const CRATES: [&str; 9] = ["api", "bridge", "cli", "egress", "k8s_tokens", "node
 const LIBRARIES: [&str; 9] = ["h2", "hyper", "kube", "object_store", "openraft", "rustls", "sled", "tonic", "tower"];
 
 /// Reads a level such as `info`, or directives such as `info,holdfast_raft=debug`.
-pub fn filter(text: &str) -> Result<EnvFilter, Error> {
+pub fn parse_filter(text: &str) -> Result<EnvFilter, Error> {
     let refused = |what: &str| {
         let crates = CRATES.map(|name| format!("holdfast_{name}")).join(", ");
         Error::Config(format!(

@@ -21,13 +21,13 @@ pub enum BadPath {
 
 /// Rejects a path that is almost certainly a mistake. An existing path is accepted, whatever its name.
 pub fn checked(path: PathBuf) -> Result<PathBuf, BadPath> {
-    match mistake(&path) {
+    match find_mistake(&path) {
         Some(mistake) if path.symlink_metadata().is_err() => Err(mistake),
         _ => Ok(path),
     }
 }
 
-fn mistake(path: &Path) -> Option<BadPath> {
+fn find_mistake(path: &Path) -> Option<BadPath> {
     let text = path.to_string_lossy();
     let is_stray = |c: char| c.is_whitespace() || ['"', '\''].contains(&c);
     let scheme = text.split_once(":/").map(|(scheme, _)| scheme);

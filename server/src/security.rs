@@ -15,7 +15,7 @@ use crate::error::Error;
 use crate::grpc::Security;
 
 /// How often the files are checked for changes. Kubernetes itself takes a minute to update those of a Secret.
-const REFRESH: Duration = Duration::from_secs(2);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The configuration of TLS and roles.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,19 +39,23 @@ impl SecurityConfig {
     pub fn read(&self, tokens: Option<Tokens>, node_tokens: Option<NodeTokens>) -> Result<Security, Error> {
         let files = CredentialFiles { authorities: self.authorities.clone(), own: Some(self.own.clone()) };
         let credentials = Credentials::read(files).map_err(|error| Error::Config(error.to_string()))?;
-        let faults = self.faults(&credentials);
+        let faults = self.check_certificate(&credentials);
         // No peer can ever accept these faults. The others may resolve with time, and the files are reloaded.
         let fatal = faults.iter().find(|fault| self.has_peers && !matches!(fault, CertificateFault::Unverified(_)));
         if let Some(fault) = fatal {
             return Err(Error::Config(format!("cert-file: {}: {fault}", self.own.certificate.display())));
         }
-        let guard =
-            Guard { replicas: self.replicas.clone(), bindings: RwLock::new(self.bindings()?), tokens, node_tokens };
+        let guard = Guard {
+            replicas: self.replicas.clone(),
+            bindings: RwLock::new(self.read_bindings()?),
+            tokens,
+            node_tokens,
+        };
         Ok(Security { credentials: Arc::new(credentials), guard: Arc::new(guard) })
     }
 
     /// Logs and returns the faults of this replica's certificate.
-    fn faults(&self, credentials: &Credentials) -> Vec<CertificateFault> {
+    fn check_certificate(&self, credentials: &Credentials) -> Vec<CertificateFault> {
         let faults = credentials.faults_as_replica(&self.advertise, &self.replicas);
         for fault in &faults {
             warn!(file = %self.own.certificate.display(), %fault, "others will reject this replica's certificate");
@@ -59,7 +63,7 @@ impl SecurityConfig {
         faults
     }
 
-    fn bindings(&self) -> Result<Bindings, Error> {
+    fn read_bindings(&self) -> Result<Bindings, Error> {
         let read = self.roles.as_deref().map(Bindings::read).transpose();
         read.map(Option::unwrap_or_default).map_err(|error| Error::Config(error.to_string()))
     }
@@ -76,7 +80,7 @@ impl SecurityConfig {
     }
 
     async fn refresh_files(&self, security: &Security) {
-        let mut ticks = tokio::time::interval(REFRESH);
+        let mut ticks = tokio::time::interval(RELOAD_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
@@ -90,12 +94,12 @@ impl SecurityConfig {
         match security.credentials.refresh() {
             Ok(true) => {
                 info!("reloaded the TLS certificates; new connections use them");
-                self.faults(&security.credentials);
+                self.check_certificate(&security.credentials);
             }
             Ok(false) => {}
             Err(error) => error!(%error, "cannot load the new TLS certificates; the previous ones stay in use"),
         }
-        match self.bindings() {
+        match self.read_bindings() {
             Ok(bindings) => {
                 let mut current = security.guard.bindings.write().unwrap_or_else(PoisonError::into_inner);
                 if *current != bindings {
@@ -109,7 +113,7 @@ impl SecurityConfig {
 }
 
 /// Wraps the connections of `below` in TLS. The peers' certificates must have the same organization as this replica's.
-pub fn to_replicas(security: &Security, below: Connect) -> Connect {
+pub fn tls_peer_connector(security: &Security, below: Connect) -> Connect {
     let security = security.clone();
     Connect::new(move |address| {
         let (security, below) = (security.clone(), below.clone());

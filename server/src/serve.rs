@@ -19,17 +19,17 @@ use crate::config::{Config, Flags, Seed};
 use crate::error::Error;
 use crate::grpc;
 use crate::logging;
-use crate::metrics::Observed;
-use crate::security::to_replicas;
+use crate::metrics::MetricsServer;
+use crate::security::tls_peer_connector;
 use crate::traces::Exporter;
 use crate::version::COMMIT;
 
 /// The timeout for transferring leadership and finishing in-flight proposals.
-const SHUTDOWN: Duration = Duration::from_secs(12);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(12);
 // Together with the server's grace period, this must stay below the 30 s after which Kubernetes kills a Pod.
-const _: () = assert!(SHUTDOWN.as_secs() + grpc::GRACE.as_secs() <= 20);
+const _: () = assert!(SHUTDOWN_TIMEOUT.as_secs() + grpc::GRACE.as_secs() <= 20);
 /// The timeout of one attempt to become ready or to apply the initial settings.
-const ATTEMPT: Duration = Duration::from_secs(10);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs a replica until a signal or a fatal error stops it.
 pub async fn run(flags: Flags) -> Result<(), Error> {
@@ -63,7 +63,7 @@ pub async fn run(flags: Flags) -> Result<(), Error> {
     let node_tokens = bridge.as_ref().map(|bridge| bridge.node_tokens(&node_config.data_dir));
     let security = config.security.as_ref().map(|files| files.read(tokens, node_tokens)).transpose()?;
     if let Some(security) = &security {
-        node_config.connect = to_replicas(security, node_config.connect.clone());
+        node_config.connect = tls_peer_connector(security, node_config.connect.clone());
     } else if !config.listen.is_loopback() {
         warn!(listen = %config.listen, "TLS is off: anyone who can reach this port has full access");
     }
@@ -76,7 +76,7 @@ pub async fn run(flags: Flags) -> Result<(), Error> {
     let credentials = security.as_ref().map(|security| security.credentials.clone());
     let refreshed = config.security.zip(security).map(|(files, security)| tokio::spawn(files.refresh(security)));
     let archive = config.archive.map(|options| Archiver::spawn(node.clone(), options));
-    let observed = Observed { node: node.clone(), kubernetes, credentials, archive };
+    let observed = MetricsServer { node: node.clone(), kubernetes, credentials, archive };
     let observed = tokio::spawn(serve_metrics(observed, metrics));
     let mut bridged = tokio::spawn(run_bridge(node.clone(), bridge));
     let seeding = tokio::spawn(seed_when_ready(node.clone(), name, config.seed));
@@ -107,7 +107,7 @@ pub async fn run(flags: Flags) -> Result<(), Error> {
         return Err(Error::Replica(why));
     }
     // The server stops last: the other replicas must reach this one while it transfers leadership.
-    node.shutdown(Instant::now() + SHUTDOWN).await;
+    node.shutdown(Instant::now() + SHUTDOWN_TIMEOUT).await;
     stop.send_replace(true);
     drop(serving.await);
     info!("stopped");
@@ -115,7 +115,7 @@ pub async fn run(flags: Flags) -> Result<(), Error> {
 }
 
 /// Serves metrics and health probes, if a listener is configured. The replica keeps running if this fails.
-async fn serve_metrics(observed: Observed, listener: Option<TcpListener>) {
+async fn serve_metrics(observed: MetricsServer, listener: Option<TcpListener>) {
     if let Some(listener) = listener
         && let Err(failed) = observed.serve(listener).await
     {
@@ -156,7 +156,7 @@ impl Signals {
 /// Logs when the replica is ready, then seeds the settings.
 async fn seed_when_ready(node: Node, name: String, seed: Seed) {
     loop {
-        match node.ready(Instant::now() + ATTEMPT).await {
+        match node.ready(Instant::now() + ATTEMPT_TIMEOUT).await {
             Ok(()) => break,
             Err(ReadError::Stopping) => return,
             Err(failed) => info!(replica = %name, %failed, "not ready yet"),
@@ -177,11 +177,11 @@ async fn seed_settings(node: Node, seed: Seed) {
         if leadership.borrow_and_update().is_some() {
             let put =
                 PutSettings { policy: seed.policy, default_capacity: seed.default_capacity, ..PutSettings::default() };
-            if !differs(&node.read(|ledger| ledger.tables().settings().clone()), seed) {
+            if !differs_from_seed(&node.read(|ledger| ledger.tables().settings().clone()), seed) {
                 return;
             }
             let command = Command { source: Source::Api, only_in_term: None, action: Action::PutSettings(put) };
-            match node.propose_here(vec![command], Instant::now() + ATTEMPT).await {
+            match node.propose_here(vec![command], Instant::now() + ATTEMPT_TIMEOUT).await {
                 Ok(_) => return,
                 Err(failed) => warn!(%failed, "failed to apply the initial settings; retrying"),
             }
@@ -195,7 +195,7 @@ async fn seed_settings(node: Node, seed: Seed) {
         }
     }
     let settings = node.read(|ledger| ledger.tables().settings().clone());
-    if differs(&settings, seed) {
+    if differs_from_seed(&settings, seed) {
         warn!(
             ?settings,
             ?seed,
@@ -204,7 +204,7 @@ async fn seed_settings(node: Node, seed: Seed) {
     }
 }
 
-fn differs(settings: &Settings, seed: Seed) -> bool {
+fn differs_from_seed(settings: &Settings, seed: Seed) -> bool {
     seed.policy.is_some_and(|policy| settings.policy != policy)
         || seed.default_capacity.is_some_and(|capacity| settings.default_capacity != capacity)
 }

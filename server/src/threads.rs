@@ -11,7 +11,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::JoinSet;
 
 /// The longest time for which none of these threads polls the network and the timers.
-const UNATTENDED_MAX: Duration = Duration::from_millis(20);
+const POLL_GAP_MAX: Duration = Duration::from_millis(20);
 
 /// A dedicated tokio runtime. It shuts down when this is dropped.
 pub struct Threads(Option<Runtime>);
@@ -36,7 +36,7 @@ impl Threads {
         let mut running = JoinSet::new();
         running.spawn_on(future, self.handle());
         loop {
-            match tokio::time::timeout(UNATTENDED_MAX, running.join_next()).await {
+            match tokio::time::timeout(POLL_GAP_MAX, running.join_next()).await {
                 Ok(ended) => {
                     return ended.expect("one was spawned").unwrap_or_else(|it| resume_unwind(it.into_panic()));
                 }

@@ -77,11 +77,11 @@ pub fn parse(text: &str) -> Result<IpAddr, BadAddress> {
     match text.parse() {
         Ok(IpAddr::V6(v6)) => v6.to_ipv4_mapped().map_or(Ok(IpAddr::V6(v6)), |v4| Err(BadAddress::Mapped(v4))),
         Ok(v4) => Ok(v4),
-        Err(_) => Err(why(text)),
+        Err(_) => Err(classify_parse_error(text)),
     }
 }
 
-fn why(text: &str) -> BadAddress {
+fn classify_parse_error(text: &str) -> BadAddress {
     if text.contains(char::is_whitespace) {
         let without: String = text.split_whitespace().collect();
         return parse(&without).map_or_else(|bad| bad, |_| BadAddress::Spaces);

@@ -63,8 +63,8 @@ impl Kind {
 
 /// The format version in which a value is written under the current cluster version. `versions` are the cluster
 /// versions that introduced each version of its kind.
-pub(crate) fn version_at(versions: &[Rules], in_force: Rules) -> u8 {
-    let known = versions.iter().take_while(|since| **since <= in_force).count();
+pub(crate) fn version_at(versions: &[Rules], cluster_version: Rules) -> u8 {
+    let known = versions.iter().take_while(|since| **since <= cluster_version).count();
     u8::try_from(known).expect("no kind has 256 versions")
 }
 
@@ -146,7 +146,7 @@ impl CodecError {
     }
 }
 
-fn config() -> impl bincode::config::Config {
+fn bincode_config() -> impl bincode::config::Config {
     bincode::config::legacy().with_limit::<PAYLOAD_BYTES_MAX>()
 }
 
@@ -175,7 +175,7 @@ pub(crate) fn encode_version_into<T: Serialize + ?Sized>(
         bytes.truncate(start);
         Err(CodecError::Unwritable { kind, why })
     };
-    if let Err(error) = bincode::serde::encode_into_std_write(value, bytes, config()) {
+    if let Err(error) = bincode::serde::encode_into_std_write(value, bytes, bincode_config()) {
         return unwritable(bytes, error.to_string());
     }
     let length = bytes.len() - start - HEADER_BYTES;
@@ -195,8 +195,8 @@ pub fn decode<T: DeserializeOwned>(kind: Kind, bytes: &[u8]) -> Result<T, CodecE
 
 /// Decodes a frame whose layout has a version of its own.
 pub(crate) fn decode_version<T: DeserializeOwned>(kind: Kind, version: u8, bytes: &[u8]) -> Result<T, CodecError> {
-    let payload = payload(kind, version, bytes)?;
-    let (value, used) = bincode::serde::decode_from_slice(payload, config())
+    let payload = payload_of_version(kind, version, bytes)?;
+    let (value, used) = bincode::serde::decode_from_slice(payload, bincode_config())
         .map_err(|error| CodecError::Payload { kind, why: error.to_string() })?;
     if used != payload.len() {
         let why = format!("{} trailing bytes", payload.len() - used);
@@ -216,11 +216,11 @@ pub fn newer(kind: Kind, bytes: &[u8]) -> Option<CodecError> {
     let reads = kind.version();
     // The checksum is expensive, and only needed if the version byte is higher.
     let found = *bytes.get(1).filter(|found| **found > reads)?;
-    whole(kind, bytes).ok().map(|_| CodecError::Version { kind, found, reads })
+    verify_frame(kind, bytes).ok().map(|_| CodecError::Version { kind, found, reads })
 }
 
-fn payload(kind: Kind, version: u8, bytes: &[u8]) -> Result<&[u8], CodecError> {
-    let payload = whole(kind, bytes)?;
+fn payload_of_version(kind: Kind, version: u8, bytes: &[u8]) -> Result<&[u8], CodecError> {
+    let payload = verify_frame(kind, bytes)?;
     if bytes[1] != version {
         return Err(CodecError::Version { kind, found: bytes[1], reads: version });
     }
@@ -229,7 +229,7 @@ fn payload(kind: Kind, version: u8, bytes: &[u8]) -> Result<&[u8], CodecError> {
 
 /// Verifies a frame of any version and returns its payload. All versions have the same header, and the checksum covers
 /// the version byte, so a corrupt version byte is not mistaken for a newer version.
-fn whole(kind: Kind, bytes: &[u8]) -> Result<&[u8], CodecError> {
+fn verify_frame(kind: Kind, bytes: &[u8]) -> Result<&[u8], CodecError> {
     let found = bytes.len();
     let (Some(whole), Some(sum)) = (frame_bytes(bytes), bytes.get(6..HEADER_BYTES)) else {
         return Err(CodecError::Header { found });

@@ -258,7 +258,7 @@ impl Owner {
         let source = source.clone();
         match self {
             Owner::Named { name, uid } => Holder::Named { name: name.clone(), uid: uid.clone(), source },
-            Owner::Pod(pod) => Holder::Pod { pod: pod.reference(), source },
+            Owner::Pod(pod) => Holder::Pod { pod: pod.to_pod_ref(), source },
         }
     }
 }
@@ -283,7 +283,7 @@ pub struct PodOwner {
 }
 
 impl PodOwner {
-    pub(crate) fn reference(&self) -> PodRef {
+    pub(crate) fn to_pod_ref(&self) -> PodRef {
         PodRef {
             namespace: self.namespace.clone(),
             name: self.name.clone(),

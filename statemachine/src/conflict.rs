@@ -91,7 +91,7 @@ pub enum ConflictReason {
 
 impl ConflictReason {
     /// Why an Egress cannot have an address that it named, if that is a conflict: R16.28.
-    pub(crate) fn of(waiting: &Waiting) -> Option<ConflictReason> {
+    pub(crate) fn from_waiting(waiting: &Waiting) -> Option<ConflictReason> {
         match waiting {
             Waiting::UnknownPool { .. } => Some(ConflictReason::UnknownPool),
             Waiting::AddressOutside { .. } => Some(ConflictReason::Outside),

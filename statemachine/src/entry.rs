@@ -140,7 +140,7 @@ impl Action {
     }
 
     /// The name of the command's target, for the cause of its changes: R15.4.
-    pub(crate) fn object(&self) -> String {
+    pub(crate) fn object_name(&self) -> String {
         match self {
             Action::PutPool(put) | Action::Extended(Extended::Pool { put, .. }) => put.pool.name.to_string(),
             Action::DeletePool(delete) => delete.pool.name.to_string(),

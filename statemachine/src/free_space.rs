@@ -76,17 +76,23 @@ impl FreeSpace {
     /// Marks an address of the pool as cooling since a time, held or not.
     pub fn cool(&mut self, address: IpAddr, since: Millis) {
         if let Some(span) = self.span_mut(address) {
-            span.cool(number(address));
+            span.start_cooling(number(address));
             self.cooling.insert((since, address));
         }
     }
 
     /// Ends the cool-down of an address that began at `since`.
-    pub fn uncool(&mut self, address: IpAddr, since: Millis) {
+    pub fn end_cooling(&mut self, address: IpAddr, since: Millis) {
         if let Some(span) = self.span_mut(address) {
-            span.uncool(number(address));
+            span.end_cooling(number(address));
             self.cooling.remove(&(since, address));
         }
+    }
+
+    #[doc(hidden)]
+    #[deprecated = "use `end_cooling`"]
+    pub fn uncool(&mut self, address: IpAddr, since: Millis) {
+        self.end_cooling(address, since);
     }
 
     /// Makes a free address unavailable to everyone. It counts as held until it is reopened.
@@ -214,7 +220,7 @@ impl FreeSpace {
     /// The headroom after the block that ends at `last`.
     pub fn headroom_behind(&self, last: IpAddr) -> Option<Range> {
         let span = self.span(last)?;
-        let (first, last) = span.headroom_behind(number(last))?;
+        let (first, last) = span.headroom_after(number(last))?;
         let family = span.range.family();
         Range::new(family.address(first)?, family.address(last)?)
     }
@@ -222,7 +228,7 @@ impl FreeSpace {
     /// Whether the block that ends at `last` can grow by `count` addresses. They must be free, in the same range, and
     /// neither leaving, nor cooling, nor another's headroom.
     pub fn is_open_behind(&self, last: IpAddr, count: u128) -> bool {
-        self.span(last).is_some_and(|span| span.is_open_behind(number(last), count))
+        self.span(last).is_some_and(|span| span.is_available_after(number(last), count))
     }
 
     /// The range that the address lies in.
@@ -263,7 +269,7 @@ impl FreeSpace {
     /// Addresses that are held and leaving.
     pub fn held_leaving(&self) -> u128 {
         let closed = self.closed.iter().filter(|address| self.is_leaving(**address)).count();
-        self.spans.iter().map(Span::held_leaving).sum::<u128>() - closed as u128
+        self.spans.iter().map(Span::count_held_leaving).sum::<u128>() - closed as u128
     }
 
     /// Addresses that are someone's headroom.
@@ -295,26 +301,26 @@ impl FreeSpace {
         let layers: Vec<(&Span, Cow<'_, RunSet>)> =
             self.spans.iter().map(|span| (span, span.layer_for(pass, own))).collect();
         let roomy = if pass == Pass::Clear && headroom > 0 {
-            lowest_block(&layers, u128::from(n) + u128::from(headroom))
+            find_lowest_block(&layers, u128::from(n) + u128::from(headroom))
         } else {
             None
         };
         let takes_cooling = pass >= Pass::Cooling;
         if takes_cooling && n == 1 {
-            return self.longest_cooled(&layers, n);
+            return self.pick_longest_cooled(&layers, n);
         }
-        if let Some(first) = roomy.or_else(|| lowest_block(&layers, u128::from(n))) {
+        if let Some(first) = roomy.or_else(|| find_lowest_block(&layers, u128::from(n))) {
             return Some(vec![Run { first, count: n }]);
         }
         match contiguity {
             Contiguity::Required => None,
-            Contiguity::Preferred if takes_cooling => self.longest_cooled(&layers, n),
-            Contiguity::Preferred => lowest(&layers, n),
+            Contiguity::Preferred if takes_cooling => self.pick_longest_cooled(&layers, n),
+            Contiguity::Preferred => pick_lowest_addresses(&layers, n),
         }
     }
 
     /// Picks `n` scattered addresses: the lowest that are not cooling, then the longest cooled (R4.25).
-    fn longest_cooled(&self, layers: &[(&Span, Cow<'_, RunSet>)], n: u32) -> Option<Vec<Run>> {
+    fn pick_longest_cooled(&self, layers: &[(&Span, Cow<'_, RunSet>)], n: u32) -> Option<Vec<Run>> {
         let wanted = usize::try_from(n).ok()?;
         let mut found: BTreeSet<(usize, IpAddr)> = BTreeSet::new();
         for (place, (span, layer)) in layers.iter().enumerate() {
@@ -327,7 +333,7 @@ impl FreeSpace {
             found.extend(addresses.take(wanted - found.len()).map(|address| (place, address)));
         }
         let cooled = self.cooling.iter().filter_map(|(_, address)| {
-            let place = self.position(*address)?;
+            let place = self.span_index(*address)?;
             layers[place].1.contains(number(*address)).then_some((place, *address))
         });
         found.extend(cooled.take(wanted - found.len()).collect::<Vec<_>>());
@@ -335,27 +341,27 @@ impl FreeSpace {
     }
 
     /// The position in `spans` of the range in which the address lies.
-    fn position(&self, address: IpAddr) -> Option<usize> {
+    fn span_index(&self, address: IpAddr) -> Option<usize> {
         let after = self.by_address.partition_point(|&place| self.spans[place as usize].range.first() <= address);
         let place = self.by_address[after.checked_sub(1)?] as usize;
         self.spans[place].range.contains(address).then_some(place)
     }
 
     fn span(&self, address: IpAddr) -> Option<&Span> {
-        self.position(address).map(|place| &self.spans[place])
+        self.span_index(address).map(|place| &self.spans[place])
     }
 
     fn span_mut(&mut self, address: IpAddr) -> Option<&mut Span> {
-        self.position(address).map(|place| &mut self.spans[place])
+        self.span_index(address).map(|place| &mut self.spans[place])
     }
 }
 
-fn lowest_block(layers: &[(&Span, Cow<'_, RunSet>)], n: u128) -> Option<IpAddr> {
+fn find_lowest_block(layers: &[(&Span, Cow<'_, RunSet>)], n: u128) -> Option<IpAddr> {
     layers.iter().find_map(|(span, layer)| span.range.family().address(layer.lowest_run(n, 0)?))
 }
 
 /// The `n` lowest addresses, in the order of the ranges.
-fn lowest(layers: &[(&Span, Cow<'_, RunSet>)], n: u32) -> Option<Vec<Run>> {
+fn pick_lowest_addresses(layers: &[(&Span, Cow<'_, RunSet>)], n: u32) -> Option<Vec<Run>> {
     let open = layers.iter().fold(0u128, |sum, (_, layer)| sum.saturating_add(layer.count()));
     if open < u128::from(n) {
         return None;

@@ -8,9 +8,9 @@ use crate::object::{PoolId, PoolKind, StatefulSetId};
 
 /// A key component. Its encoding preserves order, and is prefix-free.
 pub(crate) trait KeyBytes: Sized {
-    fn put(&self, bytes: &mut Vec<u8>);
+    fn encode_to(&self, bytes: &mut Vec<u8>);
     /// Reads what `encode_to` wrote, and leaves the rest.
-    fn take(rest: &mut &[u8]) -> Option<Self>;
+    fn decode_from(rest: &mut &[u8]) -> Option<Self>;
 }
 
 fn take_bytes<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
@@ -20,38 +20,38 @@ fn take_bytes<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
 }
 
 impl KeyBytes for () {
-    fn put(&self, _: &mut Vec<u8>) {}
+    fn encode_to(&self, _: &mut Vec<u8>) {}
 
-    fn take(_: &mut &[u8]) -> Option<()> {
+    fn decode_from(_: &mut &[u8]) -> Option<()> {
         Some(())
     }
 }
 
 impl KeyBytes for u32 {
-    fn put(&self, bytes: &mut Vec<u8>) {
+    fn encode_to(&self, bytes: &mut Vec<u8>) {
         bytes.extend_from_slice(&self.to_be_bytes());
     }
 
-    fn take(rest: &mut &[u8]) -> Option<u32> {
+    fn decode_from(rest: &mut &[u8]) -> Option<u32> {
         take_bytes(rest).map(u32::from_be_bytes)
     }
 }
 
 impl<A: KeyBytes, B: KeyBytes> KeyBytes for (A, B) {
-    fn put(&self, bytes: &mut Vec<u8>) {
-        self.0.put(bytes);
-        self.1.put(bytes);
+    fn encode_to(&self, bytes: &mut Vec<u8>) {
+        self.0.encode_to(bytes);
+        self.1.encode_to(bytes);
     }
 
-    fn take(rest: &mut &[u8]) -> Option<(A, B)> {
-        Some((A::take(rest)?, B::take(rest)?))
+    fn decode_from(rest: &mut &[u8]) -> Option<(A, B)> {
+        Some((A::decode_from(rest)?, B::decode_from(rest)?))
     }
 }
 
 /// A text ends with two zero bytes, and a zero inside it is followed by 0xff. So a text sorts before every longer one
 /// that begins with it, whatever follows either.
 impl KeyBytes for Name {
-    fn put(&self, bytes: &mut Vec<u8>) {
+    fn encode_to(&self, bytes: &mut Vec<u8>) {
         for byte in self.bytes() {
             bytes.push(byte);
             if byte == 0 {
@@ -61,7 +61,7 @@ impl KeyBytes for Name {
         bytes.extend_from_slice(&[0, 0]);
     }
 
-    fn take(rest: &mut &[u8]) -> Option<Name> {
+    fn decode_from(rest: &mut &[u8]) -> Option<Name> {
         let mut text = Vec::new();
         loop {
             let [byte] = take_bytes(rest)?;
@@ -79,51 +79,55 @@ impl KeyBytes for Name {
 }
 
 impl KeyBytes for StatefulSetId {
-    fn put(&self, bytes: &mut Vec<u8>) {
-        self.namespace.put(bytes);
-        self.name.put(bytes);
+    fn encode_to(&self, bytes: &mut Vec<u8>) {
+        self.namespace.encode_to(bytes);
+        self.name.encode_to(bytes);
     }
 
-    fn take(rest: &mut &[u8]) -> Option<StatefulSetId> {
-        Some(StatefulSetId { namespace: Name::take(rest)?, name: Name::take(rest)? })
+    fn decode_from(rest: &mut &[u8]) -> Option<StatefulSetId> {
+        Some(StatefulSetId { namespace: Name::decode_from(rest)?, name: Name::decode_from(rest)? })
     }
 }
 
 impl KeyBytes for AttachmentId {
-    fn put(&self, bytes: &mut Vec<u8>) {
-        self.node.put(bytes);
-        self.container.put(bytes);
-        self.interface.put(bytes);
+    fn encode_to(&self, bytes: &mut Vec<u8>) {
+        self.node.encode_to(bytes);
+        self.container.encode_to(bytes);
+        self.interface.encode_to(bytes);
     }
 
-    fn take(rest: &mut &[u8]) -> Option<AttachmentId> {
-        Some(AttachmentId { node: Name::take(rest)?, container: Name::take(rest)?, interface: Name::take(rest)? })
+    fn decode_from(rest: &mut &[u8]) -> Option<AttachmentId> {
+        Some(AttachmentId {
+            node: Name::decode_from(rest)?,
+            container: Name::decode_from(rest)?,
+            interface: Name::decode_from(rest)?,
+        })
     }
 }
 
 /// The kind (0 or 1), then the name.
 impl KeyBytes for PoolId {
-    fn put(&self, bytes: &mut Vec<u8>) {
+    fn encode_to(&self, bytes: &mut Vec<u8>) {
         bytes.push(match self.kind {
             PoolKind::IpPool => 0,
             PoolKind::ExternalIpPool => 1,
         });
-        self.name.put(bytes);
+        self.name.encode_to(bytes);
     }
 
-    fn take(rest: &mut &[u8]) -> Option<PoolId> {
+    fn decode_from(rest: &mut &[u8]) -> Option<PoolId> {
         let kind = match take_bytes(rest)? {
             [0] => PoolKind::IpPool,
             [1] => PoolKind::ExternalIpPool,
             _ => return None,
         };
-        Some(PoolId { kind, name: Name::take(rest)? })
+        Some(PoolId { kind, name: Name::decode_from(rest)? })
     }
 }
 
 /// Family (4 or 6), then the address, most significant byte first.
 impl KeyBytes for IpAddr {
-    fn put(&self, bytes: &mut Vec<u8>) {
+    fn encode_to(&self, bytes: &mut Vec<u8>) {
         match self {
             IpAddr::V4(v4) => {
                 bytes.push(4);
@@ -136,7 +140,7 @@ impl KeyBytes for IpAddr {
         }
     }
 
-    fn take(rest: &mut &[u8]) -> Option<IpAddr> {
+    fn decode_from(rest: &mut &[u8]) -> Option<IpAddr> {
         match take_bytes(rest)? {
             [4] => take_bytes::<4>(rest).map(|octets| IpAddr::V4(Ipv4Addr::from(octets))),
             [6] => take_bytes::<16>(rest).map(|octets| IpAddr::V6(Ipv6Addr::from(octets))),

@@ -41,8 +41,8 @@ pub trait Kind: Clone + PartialEq + Sized {
 /// one. Attachments are not, because all those of a Node are read for each new one.
 pub(crate) trait Table<K, R> {
     fn set(&mut self, key: &K, row: Option<&R>) -> Option<R>;
-    fn copy(&self, key: &K) -> Option<R>;
-    fn copies(&self, from: Bound<K>) -> impl Iterator<Item = (K, R)>;
+    fn get_cloned(&self, key: &K) -> Option<R>;
+    fn iter_from(&self, from: Bound<K>) -> impl Iterator<Item = (K, R)>;
 }
 
 impl<K: Ord + Clone, R: Clone> Table<K, R> for BTreeMap<K, R> {
@@ -53,11 +53,11 @@ impl<K: Ord + Clone, R: Clone> Table<K, R> for BTreeMap<K, R> {
         }
     }
 
-    fn copy(&self, key: &K) -> Option<R> {
+    fn get_cloned(&self, key: &K) -> Option<R> {
         self.get(key).cloned()
     }
 
-    fn copies(&self, from: Bound<K>) -> impl Iterator<Item = (K, R)> {
+    fn iter_from(&self, from: Bound<K>) -> impl Iterator<Item = (K, R)> {
         self.range((from, Bound::Unbounded)).map(|(key, row)| (key.clone(), row.clone()))
     }
 }
@@ -70,11 +70,11 @@ impl<K: Pack + Ord + Clone, R: Pack> Table<K, R> for PackedMap<K, R> {
         }
     }
 
-    fn copy(&self, key: &K) -> Option<R> {
+    fn get_cloned(&self, key: &K) -> Option<R> {
         self.get(key)
     }
 
-    fn copies(&self, from: Bound<K>) -> impl Iterator<Item = (K, R)> {
+    fn iter_from(&self, from: Bound<K>) -> impl Iterator<Item = (K, R)> {
         self.range((from, Bound::Unbounded))
     }
 }
@@ -108,22 +108,22 @@ macro_rules! row_kinds {
 
             /// One row, if it is there.
             pub fn row(&self, key: &Key) -> Option<Row> {
-                match key { $( Key::$kind(key) => self.$table.copy(key).map(Row::$kind), )* }
+                match key { $( Key::$kind(key) => self.$table.get_cloned(key).map(Row::$kind), )* }
             }
 
             /// Every row, in the order of the keys.
             pub fn rows(&self) -> impl Iterator<Item = (Key, Row)> + '_ {
                 std::iter::empty()
-                    $( .chain(self.$table.copies(Bound::Unbounded).map(|(key, row)| (Key::$kind(key), Row::$kind(row)))) )*
+                    $( .chain(self.$table.iter_from(Bound::Unbounded).map(|(key, row)| (Key::$kind(key), Row::$kind(row)))) )*
             }
 
             /// Appends the frame of a row as it is stored under the current cluster version; `false` if the row is not
             /// there.
             pub(crate) fn encode_row(&self, key: &Key, bytes: &mut Vec<u8>) -> Result<bool, CodecError> {
-                let in_force = self.clock().rules;
+                let cluster_version = self.clock().rules;
                 match key {
                     $( Key::$kind(key) => match self.$table.get(key) {
-                        Some(row) => row.encode(in_force, bytes).map(|()| true),
+                        Some(row) => row.encode(cluster_version, bytes).map(|()| true),
                         None => Ok(false),
                     }, )*
                 }
@@ -167,12 +167,12 @@ macro_rules! row_kinds {
 
             /// Appends the part of the stored key that follows the tag.
             pub(crate) fn encode(&self, bytes: &mut Vec<u8>) {
-                match self { $( Key::$kind(key) => key.put(bytes), )* }
+                match self { $( Key::$kind(key) => key.encode_to(bytes), )* }
             }
 
             /// Decodes a key from its tag and the bytes after it.
             pub(crate) fn decode(tag: u8, rest: &mut &[u8]) -> Option<Key> {
-                match tag { $( $tag => <$key as KeyBytes>::take(rest).map(Key::$kind), )* _ => None }
+                match tag { $( $tag => <$key as KeyBytes>::decode_from(rest).map(Key::$kind), )* _ => None }
             }
 
             /// The row in a frame that is stored under this key, whatever its layout.
@@ -190,10 +190,10 @@ macro_rules! row_kinds {
             }
 
             /// Encodes the row in the layout of this cluster version.
-            pub fn encode(&self, in_force: Rules) -> Result<Vec<u8>, CodecError> {
+            pub fn encode(&self, cluster_version: Rules) -> Result<Vec<u8>, CodecError> {
                 let mut bytes = Vec::with_capacity(128);
                 match self {
-                    $( Row::$kind(row) => row.encode(in_force, &mut bytes)?, )*
+                    $( Row::$kind(row) => row.encode(cluster_version, &mut bytes)?, )*
                 }
                 Ok(bytes)
             }
@@ -287,7 +287,7 @@ impl Tables {
     /// Whether a Node counts as live: R22.8, R22.9, R22.12. `None` if it is not declared.
     pub fn life(&self, node: &str) -> Option<Life> {
         let session = self.sessions.get(node).map(|session| &session.state);
-        Some(match self.liveness().life(self.nodes.get(node)?.ready, session) {
+        Some(match self.liveness().node_life(self.nodes.get(node)?.ready, session) {
             Life::Away if self.settings().policy == Policy::ConsistentHash => Life::Live,
             life => life,
         })

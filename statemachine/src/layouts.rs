@@ -28,14 +28,14 @@ pub(crate) trait Layouts: Serialize + DeserializeOwned {
     const SINCE: &'static [Rules];
 
     /// Appends the frame of the row, in the newest layout that the current cluster version supports.
-    fn encode(&self, in_force: Rules, bytes: &mut Vec<u8>) -> Result<(), CodecError>;
+    fn encode(&self, cluster_version: Rules, bytes: &mut Vec<u8>) -> Result<(), CodecError>;
 
     /// The row in a frame, whatever its layout.
     fn decode(frame: &[u8]) -> Result<Self, CodecError>;
 }
 
 #[cfg(any(test, feature = "next-rules"))]
-fn came_with(since: &[Rules], version: u8, rules: Rules) -> bool {
+fn is_layout_introduced_by(since: &[Rules], version: u8, rules: Rules) -> bool {
     since.get(usize::from(version).wrapping_sub(1)) == Some(&rules)
 }
 
@@ -47,9 +47,9 @@ macro_rules! layouts {
         impl Layouts for $row {
             const SINCE: &'static [Rules] = &[$( $since, )* $newest];
 
-            fn encode(&self, in_force: Rules, bytes: &mut Vec<u8>) -> Result<(), CodecError> {
-                let version = codec::version_at(Self::SINCE, in_force);
-                $( if came_with(Self::SINCE, version, $since) {
+            fn encode(&self, cluster_version: Rules, bytes: &mut Vec<u8>) -> Result<(), CodecError> {
+                let version = codec::version_at(Self::SINCE, cluster_version);
+                $( if is_layout_introduced_by(Self::SINCE, version, $since) {
                     return codec::encode_version_into(Kind::Row, version, &<$former>::from(self), bytes);
                 } )*
                 codec::encode_version_into(Kind::Row, version, self, bytes)
@@ -57,7 +57,7 @@ macro_rules! layouts {
 
             fn decode(frame: &[u8]) -> Result<$row, CodecError> {
                 // The version is not checked yet. `decode_version` checks the whole frame before it reads it.
-                $( if frame.get(1).is_some_and(|version| came_with(Self::SINCE, *version, $since)) {
+                $( if frame.get(1).is_some_and(|version| is_layout_introduced_by(Self::SINCE, *version, $since)) {
                     return codec::decode_version::<$former>(Kind::Row, frame[1], frame).map(<$row>::from);
                 } )*
                 codec::decode_version(Kind::Row, codec::version_at(Self::SINCE, Rules::MAX), frame)
@@ -160,9 +160,9 @@ mod tests {
         Third: 4, formerly 1 as First, formerly 3 as Second;
     }
 
-    fn written(in_force: Rules) -> Vec<u8> {
+    fn written(cluster_version: Rules) -> Vec<u8> {
         let mut bytes = Vec::new();
-        Third { number: 7, more: 9 }.encode(in_force, &mut bytes).unwrap();
+        Third { number: 7, more: 9 }.encode(cluster_version, &mut bytes).unwrap();
         bytes
     }
 

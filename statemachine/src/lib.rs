@@ -10,14 +10,13 @@
 //! entries must hold the same rows, byte for byte.
 //!
 //! Each module depends only on those before it in this order: `address`; `object`, `holder`, `mode`, `settings`,
-//! `stamp`; `barred`, `withheld`, `waiting`, `codec`, `conflict`; `command`, `selector_text`, `adopt`, `attachment`,
+//! `stamp`; `tenant_denial`, `withheld`, `waiting`, `codec`, `conflict`; `command`, `selector_text`, `adopt`, `attachment`,
 //! `session`, `witness`, `entry`; `outcome`, `change`; `row`, `layouts`, `packed`, `kinds`; then `free_space` and
 //! `scheduler`, `ledger`, `dry_run`, and `store`.
 
 pub mod address;
 pub mod adopt;
 pub mod attachment;
-mod barred;
 pub mod change;
 pub mod codec;
 pub mod command;
@@ -46,13 +45,13 @@ pub mod session;
 mod settings;
 mod stamp;
 pub mod store;
+mod tenant_denial;
 mod waiting;
 mod withheld;
 pub mod witness;
 
 pub use address::{Family, Range};
 pub use adopt::Adopt;
-pub use barred::Barred;
 pub use change::{Cause, Change, Event};
 pub use conflict::Conflict;
 pub use dry_run::DryRun;
@@ -65,6 +64,7 @@ pub use outcome::{Outcome, Rejection};
 pub use scheduler::Scheduler;
 pub use selector_text::BadSelector;
 pub use store::{Store, StoreError, snapshot};
+pub use tenant_denial::Barred;
 pub use waiting::Waiting;
 pub use withheld::Withheld;
 

@@ -9,13 +9,13 @@ use serde::{Deserialize, Serialize};
 pub use crate::waiting::{PoolRoom, Waiting};
 
 use crate::attachment::AttachmentId;
-use crate::barred::Barred;
 use crate::conflict::Conflict;
 use crate::holder::{Holder, PodRef};
 use crate::mode::Mode;
 use crate::object::{PoolId, Source, StatefulSetId};
 use crate::settings::Policy;
-use crate::waiting::outside;
+use crate::tenant_denial::Barred;
+use crate::waiting::format_address_outside;
 use crate::withheld::Withheld;
 use crate::{Name, Revision, Rules, address};
 
@@ -52,12 +52,12 @@ pub struct Granted {
 }
 
 impl Granted {
-    pub(crate) fn one(pool: PoolId, address: IpAddr, ordinal: Option<u32>, revision: Revision) -> Granted {
+    pub(crate) fn single(pool: PoolId, address: IpAddr, ordinal: Option<u32>, revision: Revision) -> Granted {
         Granted { pool, first: address, count: 1, ordinal, revision }
     }
 
     /// Appends a single address to `runs`, merging it into the last run if it continues that: R15.14.
-    pub(crate) fn add_to(self, runs: &mut Vec<Granted>) {
+    pub(crate) fn append_to_runs(self, runs: &mut Vec<Granted>) {
         if let Some(run) = runs.last_mut()
             && run.pool == self.pool
             && self.ordinal.is_some()
@@ -206,7 +206,7 @@ pub enum Rejection {
         by: Holder,
     },
     /// An explicitly requested address is not allocatable from the named pools.
-    #[error("{}", outside(*.address, .pools))]
+    #[error("{}", format_address_outside(*.address, .pools))]
     AddressOutside {
         /// The address.
         address: IpAddr,
@@ -234,7 +234,7 @@ pub enum Rejection {
         why: Ineligible,
     },
     /// Draining the Node would leave addresses without one.
-    #[error("draining Node {node} would leave {} without a Node", part(*.left, *.carried, "its", "address"))]
+    #[error("draining Node {node} would leave {} without a Node", format_fraction(*.left, *.carried, "its", "address"))]
     NoRoom {
         /// The Node.
         node: Name,
@@ -284,7 +284,7 @@ pub enum Rejection {
         why: Name,
     },
     /// The settings would leave egress IPs without a Node that have one.
-    #[error("the change would leave {} without a Node", part(*.left, *.placed, "the", "assigned Egress address"))]
+    #[error("the change would leave {} without a Node", format_fraction(*.left, *.placed, "the", "assigned Egress address"))]
     WouldUnplace {
         /// Addresses that would lose their Node and find no other.
         left: u32,
@@ -360,7 +360,7 @@ pub enum Rejection {
         pod: PodRef,
     },
     /// The Pod's ordinal has no address yet: R21.13.
-    #[error("ordinal {ordinal} of StatefulSet {id} has no address yet{}", reasons(.waiting))]
+    #[error("ordinal {ordinal} of StatefulSet {id} has no address yet{}", format_reasons(.waiting))]
     Unreserved {
         /// The reservation.
         id: StatefulSetId,
@@ -393,7 +393,7 @@ pub enum Rejection {
     },
 }
 
-fn reasons(waiting: &[Waiting]) -> String {
+fn format_reasons(waiting: &[Waiting]) -> String {
     let all: Vec<String> = waiting.iter().map(ToString::to_string).collect();
     if all.is_empty() { String::new() } else { format!(": {}", all.join("; ")) }
 }
@@ -420,7 +420,7 @@ impl fmt::Display for Need {
 }
 
 /// "3 of its 4 addresses", "all its 4 addresses", "its only address".
-fn part(some: u32, all: u32, whose: &str, what: &str) -> String {
+fn format_fraction(some: u32, all: u32, whose: &str, what: &str) -> String {
     match (some, all) {
         (_, 1) => format!("{whose} only {what}"),
         (some, all) if some == all => format!("all {whose} {all} {what}es"),

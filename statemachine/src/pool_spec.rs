@@ -30,14 +30,14 @@ pub fn usable(put: &PutPool) -> Result<Vec<Range>, Rejection> {
 /// `Malformed` names the first invalid field: R2.13, R2.14, R2.15.
 pub fn usable_in(mode: Mode, put: &PutPool) -> Result<Vec<Range>, Rejection> {
     let subnet = check_subnet(put)?;
-    let items = read_items(&put.ranges)?;
-    check_items(&items, subnet.as_ref())?;
+    let items = parse_ranges(&put.ranges)?;
+    check_ranges(&items, subnet.as_ref())?;
     let gateway = subnet.as_ref().map(|subnet| subnet.gateway);
     let mut ranges = Vec::with_capacity(items.len());
     for item in &items {
         let given = match mode {
-            Mode::Standalone => item.given(put.pool.kind, subnet.as_ref()),
-            Mode::Antrea => item.given_by_antrea(put.pool.kind, subnet.as_ref()),
+            Mode::Standalone => item.allocatable_range(put.pool.kind, subnet.as_ref()),
+            Mode::Antrea => item.antrea_allocatable_range(put.pool.kind, subnet.as_ref()),
         };
         let Some(given) = given else { continue };
         let excluded = mode == Mode::Standalone || (put.pool.kind == PoolKind::IpPool && item.prefix_length.is_some());
@@ -70,13 +70,13 @@ pub fn gateway(put: &PutPool) -> Option<IpAddr> {
 
 /// The network address of the pool's subnet, and its broadcast address if it has one: R25.1.
 pub fn network_and_broadcast(put: &PutPool) -> (Option<IpAddr>, Option<IpAddr>) {
-    let subnet = put.subnet.as_ref().and_then(|subnet| read_subnet(subnet).ok());
+    let subnet = put.subnet.as_ref().and_then(|subnet| parse_subnet(subnet).ok());
     // Both addresses of a point-to-point link are for hosts: RFC 3021, RFC 6164.
     let whole = subnet.map(|subnet| subnet.network.whole).filter(|whole| whole.len() > 2);
     (whole.map(Range::first), whole.map(Range::last).filter(IpAddr::is_ipv4))
 }
 
-struct ReadSubnet {
+struct ParsedSubnet {
     gateway: IpAddr,
     network: Cidr,
 }
@@ -89,7 +89,7 @@ struct Cidr {
 
 impl Cidr {
     /// The network in which the address lies. `None` if the prefix is longer than an address of its family. R2.12
-    fn around(address: IpAddr, prefix_length: u32) -> Option<Cidr> {
+    fn containing(address: IpAddr, prefix_length: u32) -> Option<Cidr> {
         let family = Family::of(address);
         let host_bits = u32::from(family.bits()).checked_sub(prefix_length)?;
         // `checked_shl` gives `None` for a shift by all 128 bits.
@@ -101,7 +101,7 @@ impl Cidr {
 }
 
 /// One parsed item of `ipRanges`.
-struct Item {
+struct ParsedRange {
     index: usize,
     /// All its addresses, before any is taken out.
     whole: Range,
@@ -109,8 +109,8 @@ struct Item {
     prefix_length: Option<u32>,
 }
 
-impl Item {
-    fn path(&self) -> String {
+impl ParsedRange {
+    fn field_path(&self) -> String {
         let field = if self.prefix_length.is_some() { ".cidr" } else { "" };
         format!("spec.ipRanges[{}]{field}", self.index)
     }
@@ -124,23 +124,23 @@ impl Item {
     }
 
     /// The allocatable addresses, before the gateway is removed: R2.2 to R2.6.
-    fn given(&self, kind: PoolKind, subnet: Option<&ReadSubnet>) -> Option<Range> {
+    fn allocatable_range(&self, kind: PoolKind, subnet: Option<&ParsedSubnet>) -> Option<Range> {
         let family = self.whole.family();
         if self.prefix_length.is_none_or(|length| length + 1 >= u32::from(family.bits())) {
             return Some(self.whole);
         }
-        let without_last = self.never_yields_last(kind, subnet);
+        let without_last = self.ends_in_broadcast(kind, subnet);
         let first = family.address(number(self.whole.first()) + 1)?;
         let last = family.address(number(self.whole.last()) - u128::from(without_last))?;
         Range::new(first, last)
     }
 
     /// The addresses that Antrea would allocate: R17.3 to R17.5.
-    fn given_by_antrea(&self, kind: PoolKind, subnet: Option<&ReadSubnet>) -> Option<Range> {
+    fn antrea_allocatable_range(&self, kind: PoolKind, subnet: Option<&ParsedSubnet>) -> Option<Range> {
         let family = self.whole.family();
         let skipped = u128::from(self.prefix_length.is_some());
         let first = number(self.whole.first()).checked_add(skipped)?;
-        let last = number(self.whole.last()).checked_sub(u128::from(self.never_yields_last(kind, subnet)))?;
+        let last = number(self.whole.last()).checked_sub(u128::from(self.ends_in_broadcast(kind, subnet)))?;
         let last = last.min(first.saturating_add(ANTREA_RANGE_MAX - 1));
         if last < first {
             return None;
@@ -149,7 +149,7 @@ impl Item {
     }
 
     /// Whether it is an IPv4 CIDR whose last address is, or is taken for, a broadcast address: R2.4, R2.5.
-    fn never_yields_last(&self, kind: PoolKind, subnet: Option<&ReadSubnet>) -> bool {
+    fn ends_in_broadcast(&self, kind: PoolKind, subnet: Option<&ParsedSubnet>) -> bool {
         let Some(prefix_length) = self.prefix_length else { return false };
         let as_large_as_subnet = subnet.is_some_and(|subnet| subnet.network.prefix_length == prefix_length);
         self.whole.family() == Family::V4 && (kind == PoolKind::ExternalIpPool || as_large_as_subnet)
@@ -169,7 +169,7 @@ fn malformed(field: impl AsRef<str>, value: impl AsRef<str>, allowed: impl AsRef
 enum BadCidr {
     #[error("a CIDR, such as 10.0.0.0/24 or 2001:db8::/64")]
     Syntax,
-    #[error("{}", mapped_network(*v4, *length))]
+    #[error("{}", mapped_network_hint(*v4, *length))]
     Mapped { v4: Ipv4Addr, length: u32 },
 }
 
@@ -178,23 +178,23 @@ fn parse_cidr(text: &str) -> Result<Cidr, BadCidr> {
     let plain = length.bytes().all(|byte| byte.is_ascii_digit()) && (length == "0" || !length.starts_with('0'));
     let length: u32 = length.parse().ok().filter(|_| plain).ok_or(BadCidr::Syntax)?;
     match address::parse(address) {
-        Ok(address) => Cidr::around(address, length).ok_or(BadCidr::Syntax),
+        Ok(address) => Cidr::containing(address, length).ok_or(BadCidr::Syntax),
         Err(BadAddress::Mapped(v4)) => Err(BadCidr::Mapped { v4, length }),
         Err(_) => Err(BadCidr::Syntax),
     }
 }
 
 /// The error message for an IPv4-mapped network, with the correct spelling.
-fn mapped_network(v4: Ipv4Addr, length: u32) -> String {
+fn mapped_network_hint(v4: Ipv4Addr, length: u32) -> String {
     // The first 96 bits say that it is an IPv4 address. A shorter prefix is no IPv4 network.
     let plain = length.checked_sub(96).filter(|length| *length <= 32);
     let plain = plain.map(|length| format!(": write {v4}/{length}")).unwrap_or_default();
     format!("it is an IPv4 network in IPv6 form{plain}")
 }
 
-fn check_subnet(put: &PutPool) -> Result<Option<ReadSubnet>, Rejection> {
+fn check_subnet(put: &PutPool) -> Result<Option<ParsedSubnet>, Rejection> {
     match (&put.subnet, put.pool.kind) {
-        (Some(subnet), _) => read_subnet(subnet).map(Some),
+        (Some(subnet), _) => parse_subnet(subnet).map(Some),
         (None, PoolKind::ExternalIpPool) => Ok(None),
         (None, PoolKind::IpPool) => {
             Err(malformed("spec.subnetInfo", "", "an object with gateway and prefixLength (required for an IPPool)"))
@@ -202,12 +202,12 @@ fn check_subnet(put: &PutPool) -> Result<Option<ReadSubnet>, Rejection> {
     }
 }
 
-fn read_subnet(subnet: &Subnet) -> Result<ReadSubnet, Rejection> {
+fn parse_subnet(subnet: &Subnet) -> Result<ParsedSubnet, Rejection> {
     let gateway = address::parse(&subnet.gateway)
         .map_err(|bad| malformed("spec.subnetInfo.gateway", &subnet.gateway, bad.to_string()))?;
     let family = Family::of(gateway);
     let length = subnet.prefix_length;
-    let network = Cidr::around(gateway, length).filter(|_| (1..u32::from(family.bits())).contains(&length));
+    let network = Cidr::containing(gateway, length).filter(|_| (1..u32::from(family.bits())).contains(&length));
     let Some(network) = network else {
         let allowed = format!("1 to {} for an {family} gateway", family.bits() - 1);
         return Err(malformed("spec.subnetInfo.prefixLength", length.to_string(), allowed));
@@ -216,12 +216,12 @@ fn read_subnet(subnet: &Subnet) -> Result<ReadSubnet, Rejection> {
         Some(vlan) if vlan > MAX_VLAN => {
             Err(malformed("spec.subnetInfo.vlan", vlan.to_string(), format!("0 to {MAX_VLAN}")))
         }
-        _ => Ok(ReadSubnet { gateway, network }),
+        _ => Ok(ParsedSubnet { gateway, network }),
     }
 }
 
 /// Reads every item, and makes checks 5 to 8 of R2.13.
-fn read_items(specs: &[RangeSpec]) -> Result<Vec<Item>, Rejection> {
+fn parse_ranges(specs: &[RangeSpec]) -> Result<Vec<ParsedRange>, Rejection> {
     if specs.is_empty() {
         return Err(malformed("spec.ipRanges", "[]", "at least one range"));
     }
@@ -254,42 +254,42 @@ fn read_items(specs: &[RangeSpec]) -> Result<Vec<Item>, Rejection> {
         let Some(whole) = Range::new(first, last) else {
             return Err(malformed(end(index), last.to_string(), format!("{first} (the start) or above")));
         };
-        items.push(Item { index, whole, prefix_length });
+        items.push(ParsedRange { index, whole, prefix_length });
     }
     Ok(items)
 }
 
 /// Makes checks 9 to 11 of R2.13.
-fn check_items(items: &[Item], subnet: Option<&ReadSubnet>) -> Result<(), Rejection> {
+fn check_ranges(items: &[ParsedRange], subnet: Option<&ParsedSubnet>) -> Result<(), Rejection> {
     if let Some(network) = subnet.map(|subnet| subnet.network) {
         for item in items {
             if item.whole.intersection(network.whole) != Some(item.whole) {
                 let length = network.prefix_length;
                 let allowed = format!("a range inside {}/{length}, the subnet of the gateway", network.whole.first());
-                return Err(malformed(item.path(), item.text(), allowed));
+                return Err(malformed(item.field_path(), item.text(), allowed));
             }
         }
     }
     let family = items.first().map(|item| item.whole.family());
     if let Some(other) = items.iter().find(|item| Some(item.whole.family()) != family) {
-        let allowed = format!("a range of the same IP family as {}", items[0].path());
-        return Err(malformed(other.path(), other.text(), allowed));
+        let allowed = format!("a range of the same IP family as {}", items[0].field_path());
+        return Err(malformed(other.field_path(), other.text(), allowed));
     }
     check_overlap(items)
 }
 
 /// Names the first item that overlaps with an earlier one, and the first of those earlier ones.
-fn check_overlap(items: &[Item]) -> Result<(), Rejection> {
+fn check_overlap(items: &[ParsedRange]) -> Result<(), Rejection> {
     // The items before the first overlap are disjoint. So an item overlaps with any of them only if it does with a
     // neighbour.
-    let mut before: BTreeMap<IpAddr, &Item> = BTreeMap::new();
+    let mut before: BTreeMap<IpAddr, &ParsedRange> = BTreeMap::new();
     for item in items {
         let below = before.range(..=item.whole.last());
         let overlapping =
             below.rev().map(|(_, other)| *other).take_while(|other| other.whole.last() >= item.whole.first());
         if let Some(other) = overlapping.min_by_key(|other| other.index) {
-            let allowed = format!("a range that does not overlap with {}, {}", other.path(), other.text());
-            return Err(malformed(item.path(), item.text(), allowed));
+            let allowed = format!("a range that does not overlap with {}, {}", other.field_path(), other.text());
+            return Err(malformed(item.field_path(), item.text(), allowed));
         }
         before.insert(item.whole.first(), item);
     }

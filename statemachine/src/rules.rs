@@ -107,15 +107,15 @@ pub fn beyond(term: u64, commands: &[Command]) -> Option<Rules> {
 impl Action {
     /// The cluster version that introduced this command, or the newest field that it uses.
     pub fn rules(&self) -> Rules {
-        self.described().1
+        self.name_and_version().1
     }
 
     /// The command's name.
     pub fn name(&self) -> &'static str {
-        self.described().0
+        self.name_and_version().0
     }
 
-    fn described(&self) -> (&'static str, Rules) {
+    fn name_and_version(&self) -> (&'static str, Rules) {
         match self {
             Action::PutPool(_) => ("PutPool", 1),
             Action::DeletePool(_) => ("DeletePool", 1),

@@ -5,7 +5,7 @@ mod tests;
 
 /// The maximum number of runs in a leaf, and of children of an inner node. It is small in tests, so that small sets
 /// have several levels.
-const FULL: usize = if cfg!(test) { 4 } else { 32 };
+const NODE_CAPACITY: usize = if cfg!(test) { 4 } else { 32 };
 
 /// A set of `u128`, kept as disjoint inclusive runs, no two of which touch.
 ///
@@ -193,7 +193,7 @@ impl Node {
             Node::Inner(children) => {
                 // If the child that could hold x has no such run, the next child begins with it. So there are two
                 // descents at most.
-                children[place_of(children, x)..].iter().take(2).find_map(|child| child.node.run_from(x))
+                children[child_index(children, x)..].iter().take(2).find_map(|child| child.node.run_from(x))
             }
         }
     }
@@ -208,7 +208,7 @@ impl Node {
             }
             Node::Inner(children) => {
                 // Only the first child can have a run that `from` makes too short. So there are two descents at most.
-                let mut long = children[place_of(children, from)..].iter().filter(|child| child.span >= span);
+                let mut long = children[child_index(children, from)..].iter().filter(|child| child.span >= span);
                 long.find_map(|child| child.node.lowest_run(span, from))
             }
         }
@@ -237,20 +237,20 @@ impl Node {
                         }
                     }
                 }
-                split(runs).and_then(|upper| Child::new(Node::Leaf(upper)))
+                split_if_full(runs).and_then(|upper| Child::new(Node::Leaf(upper)))
             }
             Node::Inner(children) => {
-                let place = place_of(children, at);
+                let place = child_index(children, at);
                 let upper = children[place].node.replace(at, with);
-                if children[place].measure() {
+                if children[place].update_summary() {
                     match upper {
                         Some(upper) => children.insert(place + 1, upper),
-                        None => merge_small(children, place),
+                        None => merge_if_underfull(children, place),
                     }
                 } else {
                     children.remove(place);
                 }
-                split(children).and_then(|upper| Child::new(Node::Inner(upper)))
+                split_if_full(children).and_then(|upper| Child::new(Node::Inner(upper)))
             }
         }
     }
@@ -272,7 +272,7 @@ impl Child {
     }
 
     /// Brings `first` and `span` up to date; `false` if the node is empty.
-    fn measure(&mut self) -> bool {
+    fn update_summary(&mut self) -> bool {
         let (Some(first), Some(span)) = (self.node.first(), self.node.span()) else {
             return false;
         };
@@ -282,27 +282,27 @@ impl Child {
 }
 
 /// The child below which `x` is, or would be put.
-fn place_of(children: &[Child], x: u128) -> usize {
+fn child_index(children: &[Child], x: u128) -> usize {
     children.partition_point(|child| child.first <= x).saturating_sub(1)
 }
 
-/// Splits the upper half off if there are more than [`FULL`] items, and frees its memory.
-fn split<T>(items: &mut Vec<T>) -> Option<Vec<T>> {
-    if items.len() <= FULL {
+/// Splits the upper half off if there are more than [`NODE_CAPACITY`] items, and frees its memory.
+fn split_if_full<T>(items: &mut Vec<T>) -> Option<Vec<T>> {
+    if items.len() <= NODE_CAPACITY {
         return None;
     }
     let upper = items.split_off(items.len() / 2);
-    items.shrink_to(FULL);
+    items.shrink_to(NODE_CAPACITY);
     Some(upper)
 }
 
 /// Joins the child with a neighbour if it is less than half full, and both together leave room for growth.
-fn merge_small(children: &mut Vec<Child>, place: usize) {
-    let len = |place: usize| children.get(place).map_or(FULL, |child| child.node.len());
-    if len(place) >= FULL / 2 {
+fn merge_if_underfull(children: &mut Vec<Child>, place: usize) {
+    let len = |place: usize| children.get(place).map_or(NODE_CAPACITY, |child| child.node.len());
+    if len(place) >= NODE_CAPACITY / 2 {
         return;
     }
-    let fits = |left: usize| len(left) + len(left + 1) <= FULL * 3 / 4;
+    let fits = |left: usize| len(left) + len(left + 1) <= NODE_CAPACITY * 3 / 4;
     let left = match place.checked_sub(1) {
         _ if fits(place) => place,
         Some(before) if fits(before) => before,
@@ -310,5 +310,5 @@ fn merge_small(children: &mut Vec<Child>, place: usize) {
     };
     let next = children.remove(left + 1);
     children[left].node.append(next.node);
-    children[left].measure();
+    children[left].update_summary();
 }

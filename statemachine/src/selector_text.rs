@@ -54,8 +54,8 @@ impl FromStr for Selector {
     fn from_str(text: &str) -> Result<Selector, BadSelector> {
         let mut match_expressions = Vec::new();
         if !text.trim().is_empty() {
-            for part in parts(text) {
-                match_expressions.push(requirement(part.trim()).map_err(|why| BadSelector { why })?);
+            for part in split_requirements(text) {
+                match_expressions.push(parse_requirement(part.trim()).map_err(|why| BadSelector { why })?);
             }
         }
         Ok(Selector { match_expressions, ..Selector::default() })
@@ -63,7 +63,7 @@ impl FromStr for Selector {
 }
 
 /// Splits at the commas outside parentheses.
-fn parts(text: &str) -> impl Iterator<Item = &str> {
+fn split_requirements(text: &str) -> impl Iterator<Item = &str> {
     let mut is_inside = false;
     text.split(move |c| {
         is_inside = if is_inside { c != ')' } else { c == '(' };
@@ -71,13 +71,13 @@ fn parts(text: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-fn requirement(text: &str) -> Result<Requirement, BadRequirement> {
+fn parse_requirement(text: &str) -> Result<Requirement, BadRequirement> {
     let one = |key: &str, operator, values: Vec<&str>| {
         let key = key.trim();
-        if !is_key(key) {
+        if !is_label_key(key) {
             return Err(BadRequirement::Key(key.to_owned()));
         }
-        match values.iter().find(|value| !is_value(value)) {
+        match values.iter().find(|value| !is_label_value(value)) {
             Some(bad) => Err(BadRequirement::Value((*bad).to_owned())),
             None => Ok(Requirement { key: key.into(), operator, values: values.into_iter().map(Name::from).collect() }),
         }
@@ -105,15 +105,15 @@ fn requirement(text: &str) -> Result<Requirement, BadRequirement> {
 }
 
 /// The name of a label: at most 63 bytes, after an optional prefix of at most 253 and a slash.
-fn is_key(key: &str) -> bool {
+fn is_label_key(key: &str) -> bool {
     let (prefix, name) = key.split_once('/').map_or((None, key), |(prefix, name)| (Some(prefix), name));
     let of_prefix = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || matches!(byte, b'-' | b'.');
     let is_prefix = |prefix: &str| !prefix.is_empty() && prefix.len() <= 253 && prefix.bytes().all(of_prefix);
-    !name.is_empty() && is_value(name) && prefix.is_none_or(is_prefix)
+    !name.is_empty() && is_label_value(name) && prefix.is_none_or(is_prefix)
 }
 
 /// The value of a label: at most 63 bytes, and it may be empty.
-fn is_value(value: &str) -> bool {
+fn is_label_value(value: &str) -> bool {
     let inner = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
     let has_ends = |value: &str| {
         let ends = [value.as_bytes()[0], value.as_bytes()[value.len() - 1]];

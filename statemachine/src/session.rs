@@ -102,7 +102,7 @@ pub enum Liveness {
 
 impl Liveness {
     /// R22.8, R22.9
-    pub(crate) fn life(self, ready: bool, session: Option<&SessionState>) -> Life {
+    pub(crate) fn node_life(self, ready: bool, session: Option<&SessionState>) -> Life {
         let is_ready_enough = ready || self == Liveness::Session;
         match (self, session) {
             (Liveness::Kubelet, _) | (_, Some(SessionState::Active)) => {

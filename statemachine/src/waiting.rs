@@ -5,9 +5,9 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::barred::Barred;
 use crate::holder::Holder;
 use crate::object::PoolId;
+use crate::tenant_denial::Barred;
 use crate::withheld::Withheld;
 use crate::{Family, Range};
 
@@ -133,7 +133,7 @@ impl fmt::Display for Waiting {
             Ok(())
         };
         match self {
-            Waiting::UnknownPool { pools } => write!(f, "there is no {}", pool_names(pools, " and no ")),
+            Waiting::UnknownPool { pools } => write!(f, "there is no {}", join_pool_names(pools, " and no ")),
             Waiting::Exhausted { family, tried } => {
                 write!(f, "no pool has enough {family} addresses")?;
                 rooms(f, tried)
@@ -143,7 +143,7 @@ impl fmt::Display for Waiting {
                 rooms(f, tried)
             }
             Waiting::AddressHeld { address, by } => write!(f, "{address} is held by {by}"),
-            Waiting::AddressOutside { address, pools } => f.write_str(&outside(*address, pools)),
+            Waiting::AddressOutside { address, pools } => f.write_str(&format_address_outside(*address, pools)),
             Waiting::FixedAddressMissing { family, first_ordinal, count: 1 } => {
                 write!(f, "there is no fixed {family} address for ordinal {first_ordinal}")
             }
@@ -172,16 +172,16 @@ impl fmt::Display for Waiting {
     }
 }
 
-fn pool_names(pools: &[PoolId], separator: &str) -> String {
+fn join_pool_names(pools: &[PoolId], separator: &str) -> String {
     pools.iter().map(PoolId::to_string).collect::<Vec<_>>().join(separator)
 }
 
 /// Why an address cannot come from the pools named: those of its family, or none.
-pub(crate) fn outside(address: IpAddr, pools: &[PoolId]) -> String {
+pub(crate) fn format_address_outside(address: IpAddr, pools: &[PoolId]) -> String {
     match pools {
         [] => format!("{address} needs an {} pool, but none is specified", Family::of(address)),
         [pool] => format!("{address} is not an allocatable address of {pool}"),
-        pools => format!("{address} is not an allocatable address of any of {}", pool_names(pools, ", ")),
+        pools => format!("{address} is not an allocatable address of any of {}", join_pool_names(pools, ", ")),
     }
 }
 

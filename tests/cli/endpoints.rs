@@ -17,7 +17,8 @@ async fn endpoints_of_two_clusters_are_refused_even_if_one_comes_late() {
         assert!(ran.err.contains("different clusters") && endpoints.iter().all(|it| ran.err.contains(it)), "{ran:#?}");
     }
     other.kill(0);
-    let client = Client::new(&endpoints).expect("endpoints").surveyed().await.expect("one cluster answers");
+    let client =
+        Client::new(&endpoints).expect("endpoints").verify_single_cluster().await.expect("one cluster answers");
     one.kill(0);
     other.start_replica(0);
     other.leader();

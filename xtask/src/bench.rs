@@ -40,7 +40,7 @@ impl Bench {
     fn print_table(&self, sh: &Shell) -> Result<()> {
         ensure!(self.args.is_empty(), "`{}`: name the benchmark before its arguments", self.args.join(" "));
         self.prepare(sh, &TABLE)?;
-        let rows = build::target().join("tmp/performance-table.txt");
+        let rows = build::target_dir().join("tmp/performance-table.txt");
         sh.write_file(&rows, "| case | result |\n|---|---|\n")?;
         let args = ["--rows".to_owned(), rows.display().to_string()];
         let failed: Vec<&str> = TABLE.into_iter().filter(|name| self.measure(sh, name, &args).is_err()).collect();
@@ -65,14 +65,14 @@ impl Bench {
             return Ok(());
         }
         let binary = if let Some(other) = &self.binary {
-            build::release(sh, &[], names)?;
+            build::build_release(sh, &[], names)?;
             std::path::absolute(other)?
         } else {
-            build::release(sh, &["holdfast"], names)?;
-            build::directory("release").join("holdfast")
+            build::build_release(sh, &["holdfast"], names)?;
+            build::profile_dir("release").join("holdfast")
         };
         if has("pods") {
-            build::image(sh, &binary)?;
+            build::build_image(sh, &binary)?;
         }
         sh.set_var("HOLDFAST_TEST_BINARY", binary);
         Ok(())
@@ -85,6 +85,6 @@ impl Bench {
 }
 
 /// Runs every step of `fleet` with 20 agents on the debug build. Its figures are not checked.
-pub fn try_fleet(sh: &Shell) -> Result<()> {
+pub fn smoke_test_fleet(sh: &Shell) -> Result<()> {
     Ok(cmd!(sh, "cargo test --workspace --locked --bench fleet -- --quick --alone --nodes 20").run()?)
 }

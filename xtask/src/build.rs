@@ -12,60 +12,60 @@ use anyhow::{Context, Result, ensure};
 use xshell::{Shell, cmd};
 
 /// Cargo's target directory, however it is configured. xtask itself runs from its `debug` directory.
-pub fn target() -> PathBuf {
+pub fn target_dir() -> PathBuf {
     let xtask = std::env::current_exe().expect("Linux knows the path of a process");
     xtask.ancestors().nth(2).expect("cargo has built xtask").to_owned()
 }
 
 /// The directory of a profile's binaries.
-pub fn directory(profile: &str) -> PathBuf {
-    target().join(profile)
+pub fn profile_dir(profile: &str) -> PathBuf {
+    target_dir().join(profile)
 }
 
 /// The `holdfast` that the tiers test: the debug build, or a link to `HOLDFAST_TEST_BINARY`.
 ///
 /// Tests look for the CNI plugins, `holdfast-next` and the image beside that path. So the link gets a directory of its
 /// own, in which the debug build supplies the programs that the other build lacks.
-pub fn under_test(sh: &Shell) -> Result<PathBuf> {
-    let Some(other) = sh.var_os("HOLDFAST_TEST_BINARY") else { return Ok(directory("debug").join("holdfast")) };
+pub fn binary_under_test(sh: &Shell) -> Result<PathBuf> {
+    let Some(other) = sh.var_os("HOLDFAST_TEST_BINARY") else { return Ok(profile_dir("debug").join("holdfast")) };
     let other = std::path::absolute(other).context("HOLDFAST_TEST_BINARY")?;
     ensure!(other.is_file(), "HOLDFAST_TEST_BINARY: {} is not a file", other.display());
     let mut hasher = DefaultHasher::new();
     other.hash(&mut hasher);
-    let links = sh.create_dir(target().join(format!("under-test/{:016x}", hasher.finish())))?;
+    let links = sh.create_dir(target_dir().join(format!("under-test/{:016x}", hasher.finish())))?;
     let link = |name: &str, to: &Path| cmd!(sh, "ln --symbolic --force {to}").arg(links.join(name)).quiet().run();
     link("holdfast", &other)?;
     for name in ["holdfast-ipam", "holdfast-announce", "holdfast-next"] {
         let own = other.with_file_name(name);
-        link(name, &if own.is_file() { own } else { directory("debug").join(name) })?;
+        link(name, &if own.is_file() { own } else { profile_dir("debug").join(name) })?;
     }
     Ok(links.join("holdfast"))
 }
 
 /// Builds `holdfast`, the CNI plugins and the programs of `tests/e2e`.
-pub fn binaries(sh: &Shell) -> Result<()> {
+pub fn build_binaries(sh: &Shell) -> Result<()> {
     Ok(cmd!(sh, "cargo build --workspace --locked --bins").run()?)
 }
 
 /// Builds `holdfast-next`, which simulates a future release.
-pub fn next(sh: &Shell) -> Result<()> {
+pub fn build_next_release(sh: &Shell) -> Result<()> {
     Ok(cmd!(sh, "cargo build --workspace --locked --bin holdfast-next --features next-rules").run()?)
 }
 
 /// Builds these binaries and benchmarks with the release profile. `cargo bench --workspace` then compiles nothing.
-pub fn release(sh: &Shell, binaries: &[&str], benchmarks: &[&str]) -> Result<()> {
+pub fn build_release(sh: &Shell, binaries: &[&str], benchmarks: &[&str]) -> Result<()> {
     let binaries = binaries.iter().flat_map(|name| ["--bin", *name]);
     let benchmarks = benchmarks.iter().flat_map(|name| ["--bench", *name]);
     Ok(cmd!(sh, "cargo build --release --workspace --locked").args(binaries.chain(benchmarks)).run()?)
 }
 
 /// Builds the image of a binary, as `holdfast.tar` beside it.
-pub fn image(sh: &Shell, binary: &Path) -> Result<()> {
+pub fn build_image(sh: &Shell, binary: &Path) -> Result<()> {
     Ok(cmd!(sh, "deploy/image {binary}").arg(binary.with_file_name("holdfast.tar")).run()?)
 }
 
 /// Whether `cargo run` sets this variable to describe the package that it runs.
-pub fn is_of_cargo_run(variable: &str) -> bool {
+pub fn is_cargo_run_variable(variable: &str) -> bool {
     variable.starts_with("CARGO_PKG_") || variable.starts_with("CARGO_MANIFEST_")
 }
 

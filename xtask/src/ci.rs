@@ -54,7 +54,7 @@ pub fn run(sh: &Shell) -> Result<()> {
         println!("{tier:<10} {verdict:<6} {passed:>4} tests passed in {:>4} s", took.as_secs());
     }
     ensure!(outcomes.iter().all(|outcome| outcome.is_ok), "a tier has failed");
-    bench::try_fleet(sh)
+    bench::smoke_test_fleet(sh)
 }
 
 #[derive(Clone, Copy)]

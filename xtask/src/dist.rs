@@ -24,8 +24,8 @@ pub struct Dist {
 }
 
 /// The output directory.
-pub fn directory() -> PathBuf {
-    build::target().join("artifacts")
+pub fn artifacts_dir() -> PathBuf {
+    build::target_dir().join("artifacts")
 }
 
 impl Dist {
@@ -39,8 +39,8 @@ impl Dist {
         let platform = format!("holdfast-{VERSION}-linux-{}", architecture()?);
         prerequisites::check(&[READELF])?;
         tools::install(sh, &[Tool::Packaging])?;
-        let (tools, work) = (tools::directory()?.join("packaging"), build::target().join("artifacts.new"));
-        sh.remove_path(directory())?;
+        let (tools, work) = (tools::cache_dir()?.join("packaging"), build::target_dir().join("artifacts.new"));
+        sh.remove_path(artifacts_dir())?;
         sh.remove_path(&work)?;
         let out = sh.create_dir(work.join("out"))?;
 
@@ -64,9 +64,9 @@ impl Dist {
             .run()?;
 
         write_checksums(sh, &out)?;
-        std::fs::rename(&out, directory())?;
+        std::fs::rename(&out, artifacts_dir())?;
         sh.remove_path(&work)?;
-        for file in sh.read_dir(directory())? {
+        for file in sh.read_dir(artifacts_dir())? {
             println!("{:>10} bytes  {}", file.metadata()?.len(), file.display());
         }
         Ok(())
@@ -90,7 +90,7 @@ pub fn build_static(sh: &Shell) -> Result<PathBuf> {
     cmd!(sh, "cargo build --profile dist --locked --target {target} {packages...}")
         .env("CARGO_ENCODED_RUSTFLAGS", "-Ctarget-feature=+crt-static")
         .run()?;
-    Ok(build::target().join(target).join("dist"))
+    Ok(build::target_dir().join(target).join("dist"))
 }
 
 fn require_static(sh: &Shell, binary: &Path) -> Result<()> {

@@ -34,7 +34,7 @@ impl Fuzz {
     pub fn run(self, sh: &Shell) -> Result<()> {
         ensure!(which("c++").is_some(), "c++ is missing: install a C++ compiler to build libFuzzer");
         tools::install(sh, &[Tool::CargoFuzz])?;
-        let cargo_fuzz = tools::directory()?.join("cargo-fuzz");
+        let cargo_fuzz = tools::cache_dir()?.join("cargo-fuzz");
         // A run takes minutes, and a fully optimised build would take longer.
         let _profile = sh.push_env("CARGO_PROFILE_RELEASE_OPT_LEVEL", "1");
         let features = "fuzz-targets,libfuzzer-sys/link_libfuzzer";
@@ -43,7 +43,7 @@ impl Fuzz {
         let time = format!("-max_total_time={}", self.seconds);
         let mut failed = Vec::new();
         for (name, seeds) in TARGETS.into_iter().filter(|(name, _)| self.target.as_ref().is_none_or(|it| it == name)) {
-            seed(sh, name, seeds)?;
+            seed_corpus(sh, name, seeds)?;
             cmd!(sh, "{cargo_fuzz} build {build...} {name}").run()?;
             let run = cmd!(sh, "{cargo_fuzz} run {build...} {name} -- {time} -timeout=60 -print_final_stats=1");
             failed.extend(run.run().is_err().then_some(name));
@@ -53,16 +53,16 @@ impl Fuzz {
     }
 }
 
-fn seed(sh: &Shell, target: &str, pathspecs: &[&str]) -> Result<()> {
+fn seed_corpus(sh: &Shell, target: &str, pathspecs: &[&str]) -> Result<()> {
     let files = cmd!(sh, "git ls-files -- {pathspecs...}").read()?;
-    let inputs = files.lines().map(|file| inputs(sh, file)).collect::<Result<Vec<_>>>()?.concat();
+    let inputs = files.lines().map(|file| read_seed_inputs(sh, file)).collect::<Result<Vec<_>>>()?.concat();
     ensure!(!inputs.is_empty(), "no file seeds the target {target}");
     let corpus = Path::new("fuzz/corpus").join(target);
     Ok(inputs.iter().enumerate().try_for_each(|(at, input)| sh.write_file(corpus.join(format!("seed-{at}")), input))?)
 }
 
 /// The inputs in a file: its lines, its named lines of hexadecimal bytes, a release's backup, or else all of it.
-fn inputs(sh: &Shell, file: &str) -> Result<Vec<Vec<u8>>> {
+fn read_seed_inputs(sh: &Shell, file: &str) -> Result<Vec<Vec<u8>>> {
     let bytes = |line: &str| {
         let (_, hex) = line.split_once(' ')?;
         (0..hex.len())

@@ -13,7 +13,7 @@ const REFERENCE: &str = r"[A-Za-z0-9_./-]*[A-Za-z0-9]\.md\b(\.in)?(#[a-z0-9_-]+)
 pub fn check(sh: &Shell, lychee: &Path) -> Result<()> {
     let pages = cmd!(sh, "git ls-files --cached --others --exclude-standard *.md").read()?;
     // lychee checks the anchors of the references in sources, as links of one more page.
-    let references = build::target().join("references.md");
+    let references = build::target_dir().join("references.md");
     sh.write_file(&references, references_as_links(sh, &pages)?)?;
     let root = sh.current_dir();
     let lychee = cmd!(sh, "{lychee} --offline --include-fragments --no-progress --root-dir {root} {references}");

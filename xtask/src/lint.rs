@@ -10,7 +10,7 @@ pub fn run(sh: &Shell) -> Result<()> {
     version::check(sh)?;
     chart::check_copies(sh)?;
     tools::install(sh, &[Tool::Linters])?;
-    let tools = tools::directory()?;
+    let tools = tools::cache_dir()?;
     let [deny, shellcheck, actionlint] = ["cargo-deny", "shellcheck", "actionlint"].map(|name| tools.join(name));
     cmd!(sh, "cargo fmt --all --check").run()?;
     links::check(sh, &tools.join("lychee"))?;

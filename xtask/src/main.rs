@@ -125,14 +125,14 @@ fn run() -> Result<()> {
     let sh = &Shell::new()?;
     sh.change_dir(Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("xtask is in the workspace"));
     // `cargo run` has set these for xtask. Some build scripts watch them, and would run again.
-    let cargo_variables = std::env::vars().map(|(name, _)| name).filter(|name| build::is_of_cargo_run(name));
+    let cargo_variables = std::env::vars().map(|(name, _)| name).filter(|name| build::is_cargo_run_variable(name));
     let cargo_variables: Vec<String> = cargo_variables.collect();
     if !cargo_variables.is_empty() {
         return build::exec_without(&cargo_variables);
     }
-    sh.set_var("HOLDFAST_TOOLS", tools::directory()?);
-    sh.set_var("HOLDFAST_TEST_BINARY", build::under_test(sh)?);
-    if let Some(library) = prerequisites::faketime() {
+    sh.set_var("HOLDFAST_TOOLS", tools::cache_dir()?);
+    sh.set_var("HOLDFAST_TEST_BINARY", build::binary_under_test(sh)?);
+    if let Some(library) = prerequisites::find_libfaketime() {
         sh.set_var("HOLDFAST_FAKETIME", library);
     }
     sh.set_var("HOLDFAST_SCHEDULES", SEEDS.to_string());
@@ -146,7 +146,7 @@ fn run() -> Result<()> {
         Task::Kubelet(it) => tiers::KUBELET.run(sh, &it.args),
         Task::Upgrade(it) => tiers::UPGRADE.run(sh, &it.args),
         Task::Registry(it) => {
-            let artifacts = dist::directory();
+            let artifacts = dist::artifacts_dir();
             ensure!(artifacts.exists(), "{} is missing: run `cargo xtask dist` first", artifacts.display());
             sh.set_var("HOLDFAST_ARTIFACTS", artifacts);
             tiers::REGISTRY.run(sh, &it.args)
@@ -163,17 +163,17 @@ fn run() -> Result<()> {
         Task::Packages => prerequisites::install_packages(sh),
         Task::Generate => generate(sh),
         Task::Screenshot => screenshot::run(sh),
-        Task::Record { directory } => record(sh, &directory),
+        Task::Record { directory } => record_release(sh, &directory),
         Task::Dist(it) => it.run(sh),
         Task::Image { archive, name } => {
             prerequisites::check(&[prerequisites::READELF])?;
-            let archive = std::path::absolute(archive.unwrap_or_else(|| build::target().join("holdfast.tar")))?;
+            let archive = std::path::absolute(archive.unwrap_or_else(|| build::target_dir().join("holdfast.tar")))?;
             Ok(cmd!(sh, "deploy/image").arg(dist::build_static(sh)?.join("holdfast")).arg(archive).args(name).run()?)
         }
         Task::Bench(it) => it.run(sh),
         Task::Cluster => {
             tiers::KUBELET.prepare(sh)?;
-            Ok(sh.cmd(build::directory("debug").join("playground")).run()?)
+            Ok(sh.cmd(build::profile_dir("debug").join("playground")).run()?)
         }
     }
 }
@@ -217,16 +217,16 @@ fn generate(sh: &Shell) -> Result<()> {
     chart::copy_manifests(sh)
 }
 
-fn record(sh: &Shell, directory: &Path) -> Result<()> {
+fn record_release(sh: &Shell, directory: &Path) -> Result<()> {
     let directory = std::path::absolute(directory)?;
     ensure!(!directory.exists(), "{} already exists: a recorded release must not be overwritten", directory.display());
     prerequisites::check(tiers::UPGRADE.prerequisites)?;
     tools::install(sh, tiers::KUBELET.tools)?;
-    build::binaries(sh)?;
+    build::build_binaries(sh)?;
     // The compatibility tests treat every directory as a release, so move it into place only when complete.
-    let draft = build::target().join("record");
+    let draft = build::target_dir().join("record");
     sh.remove_path(&draft)?;
-    sh.cmd(build::directory("debug").join("record")).arg(&draft).run()?;
+    sh.cmd(build::profile_dir("debug").join("record")).arg(&draft).run()?;
     cmd!(sh, "cargo test --workspace --locked --test compat -- surface::").env("HOLDFAST_RECORD", &draft).run()?;
     ensure!(draft.join("surface.txt").exists(), "no test has written surface.txt");
     directory.parent().map(|parent| sh.create_dir(parent)).transpose()?;

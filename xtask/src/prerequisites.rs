@@ -48,7 +48,7 @@ impl Prerequisite {
                 unshare.status().is_ok_and(|status| status.success())
             }
             Program(name, _) => which(name).is_some(),
-            Faketime => faketime().is_some(),
+            Faketime => find_libfaketime().is_some(),
             BridgeNetfilter => Path::new("/proc/sys/net/bridge").exists(),
         }
     }
@@ -68,7 +68,7 @@ pub fn which(program: &str) -> Option<PathBuf> {
 }
 
 /// The path of libfaketime. Distributions put it into different directories.
-pub fn faketime() -> Option<PathBuf> {
+pub fn find_libfaketime() -> Option<PathBuf> {
     let multiarch = format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH);
     let places = [multiarch.as_str(), "/usr/lib64", "/usr/lib", "/usr/local/lib"];
     places.iter().map(|lib| Path::new(lib).join("faketime/libfaketimeMT.so.1")).find(|it| it.exists())

@@ -28,8 +28,8 @@ impl Drop for Background {
 }
 
 pub fn run(sh: &Shell) -> Result<()> {
-    build::binaries(sh)?;
-    sh.write_file(PICTURE, draw(&record(sh)?))?;
+    build::build_binaries(sh)?;
+    sh.write_file(PICTURE, draw_svg(&record_session(sh)?))?;
     println!("wrote {PICTURE}");
     Ok(())
 }
@@ -37,8 +37,8 @@ pub fn run(sh: &Shell) -> Result<()> {
 /// The comments, the commands and their output, line by line.
 ///
 /// None of the output has timestamps, so the picture changes only when the output does.
-fn record(sh: &Shell) -> Result<Vec<String>> {
-    let (holdfast, temporary) = (build::directory("debug").join("holdfast"), sh.create_temp_dir()?);
+fn record_session(sh: &Shell) -> Result<Vec<String>> {
+    let (holdfast, temporary) = (build::profile_dir("debug").join("holdfast"), sh.create_temp_dir()?);
     let demo = temporary.path().join("demo");
     cmd!(sh, "cp -r deploy/examples {demo}").run()?;
     let mut dev = Command::new(&holdfast);
@@ -75,7 +75,7 @@ fn record(sh: &Shell) -> Result<Vec<String>> {
     Ok(session.lines().map(str::to_owned).collect())
 }
 
-fn draw(lines: &[String]) -> String {
+fn draw_svg(lines: &[String]) -> String {
     let text = |(row, line): (usize, &String)| {
         let y = MARGIN + (row + 1) * LINE_HEIGHT - 5;
         let style = match line.chars().next() {

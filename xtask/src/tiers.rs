@@ -52,7 +52,7 @@ pub const KERNEL: Tier = Tier {
     tools: &[Tool::Kubernetes, Tool::Etcd],
     build: |sh| {
         let package = if sh.var_os("HOLDFAST_SOAK").is_some() { "linux-image-6.12-amd64" } else { "linux-image-amd64" };
-        let directory = tools::directory()?.join(package);
+        let directory = tools::cache_dir()?.join(package);
         sh.set_var("HOLDFAST_KERNEL", &directory);
         Ok(cmd!(sh, "tests/e2e/vm/unpack {package} {directory}").run()?)
     },
@@ -63,7 +63,7 @@ pub const KUBELET: Tier = Tier {
     selection: "--test kubelet",
     prerequisites: &[Root, BridgeNetfilter, IP, IPTABLES, JQ, NFT, PKILL, READELF, RUNC],
     tools: &[Tool::Kubernetes, Tool::Helm4, Tool::Etcd, Tool::Containerd, Tool::DebianPlugins, Tool::Rclone],
-    build: |sh| build::image(sh, Path::new(&sh.var("HOLDFAST_TEST_BINARY")?)),
+    build: |sh| build::build_image(sh, Path::new(&sh.var("HOLDFAST_TEST_BINARY")?)),
 };
 
 /// Tests the release artifacts. They are slow to build, so this tier is not in [`ALL`] or `ci`.
@@ -80,12 +80,12 @@ pub const UPGRADE: Tier = Tier {
     selection: "--test upgrade --test upgrade_agents --test upgrade_chart",
     prerequisites: KUBELET.prerequisites,
     tools: &[Tool::Kubernetes, Tool::Helm4, Tool::Etcd, Tool::Containerd, Tool::DebianPlugins, Tool::Released],
-    build: |sh| build::next(sh).and_then(|()| (KUBELET.build)(sh)),
+    build: |sh| build::build_next_release(sh).and_then(|()| (KUBELET.build)(sh)),
 };
 
 /// The upgrade tier as `ci` runs it. It leaves out the tests with the releases, whose builds take minutes.
 pub const UPGRADE_TO_NEXT: Tier =
-    Tier { selection: "--test upgrade", prerequisites: &[], tools: &[], build: build::next, ..UPGRADE };
+    Tier { selection: "--test upgrade", prerequisites: &[], tools: &[], build: build::build_next_release, ..UPGRADE };
 
 pub const SIMULATION: Tier = Tier {
     name: "simulation",
@@ -102,7 +102,7 @@ impl Tier {
     pub fn prepare(&self, sh: &Shell) -> Result<()> {
         prerequisites::check(self.prerequisites)?;
         tools::install(sh, self.tools)?;
-        build::binaries(sh)?;
+        build::build_binaries(sh)?;
         (self.build)(sh)?;
         Ok(self.cargo_test(sh).arg("--no-run").run()?)
     }

@@ -75,17 +75,21 @@ impl Tool {
         match self {
             Tool::Kubernetes => {
                 let servers = "kube-apiserver kube-controller-manager kube-scheduler kube-proxy kubelet coredns";
-                conda(sh, self.pin(), &format!("{servers} kubectl helm"), work, out)
+                install_from_conda(sh, self.pin(), &format!("{servers} kubectl helm"), work, out)
             }
-            Tool::Helm4 => conda(sh, self.pin(), "helm", work, &sh.create_dir(out.join("helm4"))?),
-            Tool::OldestHelm => conda(sh, self.pin(), "helm", work, &sh.create_dir(out.join("oldest-helm"))?),
+            Tool::Helm4 => install_from_conda(sh, self.pin(), "helm", work, &sh.create_dir(out.join("helm4"))?),
+            Tool::OldestHelm => {
+                install_from_conda(sh, self.pin(), "helm", work, &sh.create_dir(out.join("oldest-helm"))?)
+            }
             Tool::DebianPlugins => {
                 let out = sh.create_dir(out.join("debian-plugins"))?;
                 let plugins = ["/usr/lib/cni/bridge", "/usr/lib/cni/host-local"];
-                plugins.iter().try_for_each(|it| debian(sh, it, &["containernetworking-plugins"], work, &out))
+                plugins
+                    .iter()
+                    .try_for_each(|it| install_from_debian(sh, it, &["containernetworking-plugins"], work, &out))
             }
-            Tool::Rclone => conda(sh, self.pin(), "rclone", work, out),
-            Tool::Linters => conda(sh, self.pin(), "cargo-deny shellcheck actionlint lychee", work, out),
+            Tool::Rclone => install_from_conda(sh, self.pin(), "rclone", work, out),
+            Tool::Linters => install_from_conda(sh, self.pin(), "cargo-deny shellcheck actionlint lychee", work, out),
             Tool::Etcd => go_build(sh, Path::new("xtask/go"), &["go.etcd.io/etcd/server/v3"], &out.join("etcd")),
             Tool::Containerd => {
                 let containerd = ["containerd", "containerd-shim-runc-v2", "ctr"];
@@ -96,25 +100,25 @@ impl Tool {
                 go_build(sh, Path::new("xtask/go"), &packages, out)
             }
             // conda-forge's Prometheus has no promtool. Newer distributions have a package for it alone.
-            Tool::Promtool => debian(sh, "promtool", &["promtool", "prometheus"], work, out),
-            Tool::Registry => debian(sh, "docker-registry", &["docker-registry"], work, out),
+            Tool::Promtool => install_from_debian(sh, "promtool", &["promtool", "prometheus"], work, out),
+            Tool::Registry => install_from_debian(sh, "docker-registry", &["docker-registry"], work, out),
             Tool::Packaging => {
                 let out = sh.create_dir(out.join("packaging"))?;
-                conda(sh, self.pin(), "helm", work, &out)?;
+                install_from_conda(sh, self.pin(), "helm", work, &out)?;
                 Ok(sh.copy_file(work.join("conda/ssl/cacert.pem"), out)?)
             }
-            Tool::Whereabouts => whereabouts(sh, &out.join("whereabouts")),
+            Tool::Whereabouts => build_whereabouts(sh, &out.join("whereabouts")),
             Tool::CargoFuzz => {
                 cmd!(sh, "cargo install --locked --debug --root {work}").arg(self.pin()).run()?;
                 Ok(fs::rename(work.join("bin/cargo-fuzz"), out.join("cargo-fuzz"))?)
             }
-            Tool::Released => RELEASES.split(' ').try_for_each(|commit| released(sh, commit, work, out)),
+            Tool::Released => RELEASES.split(' ').try_for_each(|commit| build_past_release(sh, commit, work, out)),
         }
     }
 }
 
 /// The directory with all programs: `HOLDFAST_TOOLS`, or else one in the user's cache.
-pub fn directory() -> Result<PathBuf> {
+pub fn cache_dir() -> Result<PathBuf> {
     let variable = |name: &str| std::env::var_os(name).filter(|it| !it.is_empty()).map(PathBuf::from);
     let cache = variable("XDG_CACHE_HOME").or_else(|| Some(std::env::home_dir()?.join(".cache")));
     let directory = variable("HOLDFAST_TOOLS").or_else(|| Some(cache?.join("holdfast/tools")));
@@ -123,7 +127,7 @@ pub fn directory() -> Result<PathBuf> {
 
 /// Installs each tool whose pinned version is not in the cache.
 pub fn install(sh: &Shell, tools: &[Tool]) -> Result<()> {
-    let out = directory()?;
+    let out = cache_dir()?;
     let stamps = sh.create_dir(out.join(".installed"))?;
     let lock = File::create(stamps.join("lock"))?;
     lock.lock()?;
@@ -151,7 +155,7 @@ pub fn install(sh: &Shell, tools: &[Tool]) -> Result<()> {
 }
 
 /// Installs conda packages and moves these binaries out of the environment, whose libraries they do not need.
-fn conda(sh: &Shell, packages: &str, programs: &str, work: &Path, out: &Path) -> Result<()> {
+fn install_from_conda(sh: &Shell, packages: &str, programs: &str, work: &Path, out: &Path) -> Result<()> {
     ensure!(which("micromamba").is_some(), "micromamba is missing: install it (https://mamba.readthedocs.io)");
     let (prefix, packages) = (work.join("conda"), packages.split(' '));
     cmd!(
@@ -179,7 +183,7 @@ fn go_build(sh: &Shell, module: &Path, packages: &[&str], out: &Path) -> Result<
 
 /// Takes a program from `PATH` or its absolute path, or else from the first of these packages that exists. The package
 /// is not installed, because that would start a server.
-fn debian(sh: &Shell, program: &str, packages: &[&str], work: &Path, out: &Path) -> Result<()> {
+fn install_from_debian(sh: &Shell, program: &str, packages: &[&str], work: &Path, out: &Path) -> Result<()> {
     if let Some(installed) = which(program) {
         return Ok(sh.copy_file(installed, out)?);
     }
@@ -194,7 +198,7 @@ fn debian(sh: &Shell, program: &str, packages: &[&str], work: &Path, out: &Path)
 }
 
 /// Makes a directory with the plugin and its CRDs. `go install` refuses this module, which replaces a dependency.
-fn whereabouts(sh: &Shell, out: &Path) -> Result<()> {
+fn build_whereabouts(sh: &Shell, out: &Path) -> Result<()> {
     require_go()?;
     cmd!(sh, "go mod download {WHEREABOUTS}").run()?;
     let module = Path::new(&cmd!(sh, "go env GOMODCACHE").read()?).join(WHEREABOUTS);
@@ -210,7 +214,7 @@ fn whereabouts(sh: &Shell, out: &Path) -> Result<()> {
 
 /// Makes the directory `released/COMMIT` with `holdfast`, its CNI plugin, its image and its `deploy`. Releases share the
 /// builds of dependencies.
-fn released(sh: &Shell, commit: &str, work: &Path, out: &Path) -> Result<()> {
+fn build_past_release(sh: &Shell, commit: &str, work: &Path, out: &Path) -> Result<()> {
     let (archive, target) = (work.join("source.tar"), work.join("target"));
     let exported = cmd!(sh, "git archive --output {archive} {commit}").run();
     exported.context("this needs the repository's history: `git fetch --unshallow` completes a shallow clone")?;

@@ -13,7 +13,7 @@ use crate::connection::{Connect, Connection};
 use crate::tls::Credentials;
 
 /// How long opening a connection may take by default.
-const CONNECT: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How a client connects and authenticates. The default is plaintext, which a replica accepts only if it runs without
 /// TLS.
@@ -50,14 +50,15 @@ impl Access {
     /// How long opening a connection may take, with its TLS handshake.
     pub(super) fn open_timeout(&self) -> Duration {
         let handshake = self.handshake_timeout.filter(|_| self.credentials.is_some());
-        self.connect_timeout.unwrap_or(CONNECT) + handshake.unwrap_or_default()
+        self.connect_timeout.unwrap_or(CONNECT_TIMEOUT) + handshake.unwrap_or_default()
     }
 
     /// Opens connections, with TLS if there are credentials.
     pub(super) fn dialer(&self) -> Connect {
         let Some(credentials) = self.credentials.clone() else { return self.connect.clone() };
         let below = self.connect.clone();
-        let tcp_timeout = self.handshake_timeout.map_or(Duration::MAX, |_| self.connect_timeout.unwrap_or(CONNECT));
+        let tcp_timeout =
+            self.handshake_timeout.map_or(Duration::MAX, |_| self.connect_timeout.unwrap_or(CONNECT_TIMEOUT));
         Connect::new(move |address| {
             let (credentials, below) = (credentials.clone(), below.clone());
             Box::pin(async move {
@@ -69,7 +70,7 @@ impl Access {
     }
 
     /// The `authorization` header. A token is never sent in plaintext.
-    pub(super) fn authorization(&self) -> Result<Option<MetadataValue<Ascii>>, ClientError> {
+    pub(super) fn authorization_header(&self) -> Result<Option<MetadataValue<Ascii>>, ClientError> {
         let Some(token) = &self.token else { return Ok(None) };
         let refused = |allowed: &str| ClientError::Invalid {
             field: "token".to_owned(),
@@ -90,6 +91,6 @@ impl Access {
 fn a_token_is_redacted_in_debug_output_and_errors() {
     let access = Access { token: Some("secret".to_owned()), ..Access::default() };
     assert!(!format!("{access:?}").contains("secret"));
-    let refused = access.authorization().expect_err("the connection is in plain text");
+    let refused = access.authorization_header().expect_err("the connection is in plain text");
     assert!(!refused.to_string().contains("secret"), "{refused}");
 }

@@ -23,7 +23,7 @@ pub(super) async fn diagnose(access: &Access, address: &str) -> Option<String> {
     drop(stream.write_all(PREFACE).await.and(stream.flush().await));
     let mut first = [0; 5];
     match (stream.read_exact(&mut first).await, first) {
-        (Err(error), _) => (error.kind() == ErrorKind::InvalidData).then(|| tls::explain(error).to_string()),
+        (Err(error), _) => (error.kind() == ErrorKind::InvalidData).then(|| tls::add_likely_cause(error).to_string()),
         // The header of a TLS alert.
         (Ok(_), [0x15, 0x03, ..]) => Some(
             "it requires TLS: pass --certificate-authority, and either --client-certificate and --client-key, or \

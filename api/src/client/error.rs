@@ -25,7 +25,7 @@ pub enum ClientError {
     /// The endpoints are not of one Raft cluster. Nothing was done.
     #[error(
         "the endpoints belong to different clusters, which can allocate the same IPs: {}; list the replicas of only one",
-        listed(.clusters)
+        format_clusters(.clusters)
     )]
     SeveralClusters {
         /// The ID of each cluster, with its endpoints.
@@ -98,7 +98,7 @@ pub enum ClientError {
     },
 }
 
-fn listed(clusters: &[(String, Vec<String>)]) -> String {
+fn format_clusters(clusters: &[(String, Vec<String>)]) -> String {
     clusters.iter().map(|(id, at)| format!("cluster {id} at {}", at.join(", "))).collect::<Vec<_>>().join(" and ")
 }
 
@@ -133,7 +133,7 @@ impl ClientError {
     }
 
     /// `None` if another replica may still serve the call.
-    pub(super) fn of(status: &Status) -> Option<ClientError> {
+    pub(super) fn from_status(status: &Status) -> Option<ClientError> {
         Some(match failure(status)? {
             Reason::Invalid(it) => ClientError::Invalid { field: it.field, value: it.value, allowed: it.allowed },
             Reason::NotFound(it) => ClientError::NotFound { kind: it.kind, name: it.name },

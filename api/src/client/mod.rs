@@ -1,11 +1,11 @@
 //! The gRPC client: failover between endpoints, and a retry policy for each call.
 
 mod access;
+mod cluster_check;
 mod diagnosis;
 mod dry_run;
 mod error;
 mod sent;
-mod survey;
 mod target;
 mod watch;
 
@@ -22,7 +22,7 @@ pub use access::Access;
 use diagnosis::NOT_GRPC;
 pub use dry_run::DryRun;
 pub use error::ClientError;
-use sent::{broke, failed_handshake, is_absent};
+use sent::{is_broken_connection, is_connect_error, is_handshake_error};
 pub use sent::{never_sent, with_causes};
 use target::Target;
 pub use watch::Watch;
@@ -43,9 +43,9 @@ const BACKOFF: Duration = Duration::from_millis(100);
 const BACKGROUND_BACKOFF: ExponentialBackoff =
     ExponentialBackoff { min: BACKOFF, max: Duration::from_millis(1_600), jitter: 0.5 };
 /// The timeout per endpoint in the first round, so that a hanging replica costs little. Later rounds allow more.
-const FIRST_ROUND: Duration = Duration::from_secs(5);
+const FIRST_ROUND_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pages are far smaller than this, but an explanation names every Node.
-const ANSWER_MAX: usize = 64 << 20;
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// A client of the controller. Every replica accepts every request, so a dead endpoint costs only one attempt. Clones
 /// share the connections, but each has its own preferred endpoint.
@@ -81,7 +81,7 @@ impl Clone for Client {
 /// How to retry a call. While there is no leader, every replica says so, and a new one is elected within seconds. Calls
 /// therefore go on until the deadline, unless no endpoint can be connected to at all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Repeat {
+enum RetryPolicy {
     /// The call is about the replica that answers. Each endpoint is tried once.
     Never,
     /// The call changes nothing, so it is retried even if it has arrived.
@@ -95,21 +95,23 @@ enum Repeat {
     Background,
 }
 
-impl Repeat {
+impl RetryPolicy {
     /// The timeout for one endpoint. `left` is shared between this endpoint and the `others` after it.
-    fn share(self, round: usize, left: Duration, others: usize) -> Duration {
+    fn attempt_timeout(self, round: usize, left: Duration, others: usize) -> Duration {
         let share = left / u32::try_from(others + 1).unwrap_or(u32::MAX);
         match self {
             // An early timeout would leave its outcome unknown.
-            Repeat::Write => left,
-            Repeat::Read | Repeat::Idempotent | Repeat::Background if round == 0 => share.min(FIRST_ROUND),
-            Repeat::Never | Repeat::Read | Repeat::Idempotent | Repeat::Background => share,
+            RetryPolicy::Write => left,
+            RetryPolicy::Read | RetryPolicy::Idempotent | RetryPolicy::Background if round == 0 => {
+                share.min(FIRST_ROUND_TIMEOUT)
+            }
+            RetryPolicy::Never | RetryPolicy::Read | RetryPolicy::Idempotent | RetryPolicy::Background => share,
         }
     }
 
     /// The pause after a round in which no endpoint has answered.
-    fn pause(self, round: usize) -> Duration {
-        if self == Repeat::Background {
+    fn backoff(self, round: usize) -> Duration {
+        if self == RetryPolicy::Background {
             BACKGROUND_BACKOFF.delay_after(u32::try_from(round).unwrap_or(u32::MAX))
         } else {
             BACKOFF
@@ -117,11 +119,11 @@ impl Repeat {
     }
 }
 
-enum Attempt {
+enum AttemptError {
     /// No connection could be opened. Nothing was done.
-    Absent(String),
+    ConnectFailed(String),
     /// The two sides disagree about TLS or HTTP/2. Nothing was done.
-    Rejected(String),
+    ProtocolMismatch(String),
     /// Nothing was done. A moment later it may succeed.
     NotSent(String),
     /// The call may have been applied.
@@ -130,11 +132,14 @@ enum Attempt {
     Final(ClientError),
 }
 
-impl Attempt {
-    fn why(self) -> String {
+impl AttemptError {
+    fn into_message(self) -> String {
         match self {
-            Attempt::Absent(why) | Attempt::Rejected(why) | Attempt::NotSent(why) | Attempt::Unknown(why) => why,
-            Attempt::Final(error) => error.to_string(),
+            AttemptError::ConnectFailed(why)
+            | AttemptError::ProtocolMismatch(why)
+            | AttemptError::NotSent(why)
+            | AttemptError::Unknown(why) => why,
+            AttemptError::Final(error) => error.to_string(),
         }
     }
 }
@@ -150,7 +155,7 @@ impl Client {
         endpoints: impl IntoIterator<Item = E>,
         access: &Access,
     ) -> Result<Client, ClientError> {
-        let authorization = access.authorization()?;
+        let authorization = access.authorization_header()?;
         let endpoints = endpoints.into_iter().map(|endpoint| Target::new(endpoint.as_ref(), access));
         let endpoints = endpoints.collect::<Result<Arc<[_]>, _>>()?;
         if endpoints.is_empty() {
@@ -177,7 +182,7 @@ impl Client {
     /// Replaces the bearer token, and keeps the connections.
     pub fn with_token(mut self, token: Option<String>) -> Result<Client, ClientError> {
         self.access.token = token;
-        self.authorization = self.access.authorization()?;
+        self.authorization = self.access.authorization_header()?;
         Ok(self)
     }
 
@@ -198,44 +203,49 @@ impl Client {
 
     /// Proposes commands. A proposal that may have arrived is not retried: the error is [`ClientError::FateUnknown`].
     pub async fn propose(&self, request: v1::ProposeRequest) -> Result<v1::ProposeResponse, ClientError> {
-        self.propose_as(Repeat::Write, request).await
+        self.propose_with_policy(RetryPolicy::Write, request).await
     }
 
     /// Proposes commands, and retries until there is a response or the deadline passes. This is safe because every
     /// command is idempotent. After a retry, a result may say `unchanged` although the first attempt made the change.
     pub async fn propose_repeatedly(&self, request: v1::ProposeRequest) -> Result<v1::ProposeResponse, ClientError> {
-        self.propose_as(Repeat::Idempotent, request).await
+        self.propose_with_policy(RetryPolicy::Idempotent, request).await
     }
 
-    async fn propose_as(
+    async fn propose_with_policy(
         &self,
-        repeat: Repeat,
+        repeat: RetryPolicy,
         request: v1::ProposeRequest,
     ) -> Result<v1::ProposeResponse, ClientError> {
         // A follower would forward the proposal to a leader that hangs. A linearizable read waits for the next one.
         if self.leader_may_hang.swap(false, Ordering::Relaxed) {
             self.get_settings(v1::GetSettingsRequest::default()).await?;
         }
-        self.call(repeat, request, |channel, request| async move { ledger(channel).propose(request).await }).await
+        self.call_with_failover(
+            repeat,
+            request,
+            |channel, request| async move { ledger(channel).propose(request).await },
+        )
+        .await
     }
 
     /// Every pool and Egress, or every row, at one revision. Returns all parts of the answer.
     pub async fn export(&self, request: v1::ExportRequest) -> Result<Vec<v1::ExportResponse>, ClientError> {
-        let ask = |channel, request| async move { whole(ledger(channel).export(request).await?).await };
-        self.call(Repeat::Read, request, ask).await
+        let ask = |channel, request| async move { collect_stream(ledger(channel).export(request).await?).await };
+        self.call_with_failover(RetryPolicy::Read, request, ask).await
     }
 
     /// Every declared object, at one revision. Returns all parts of the answer.
     pub async fn declarations(&self) -> Result<Vec<v1::DeclarationsResponse>, ClientError> {
-        let ask = |channel, request| async move { whole(ledger(channel).declarations(request).await?).await };
-        self.call(Repeat::Read, v1::DeclarationsRequest {}, ask).await
+        let ask = |channel, request| async move { collect_stream(ledger(channel).declarations(request).await?).await };
+        self.call_with_failover(RetryPolicy::Read, v1::DeclarationsRequest {}, ask).await
     }
 
     /// Takes a snapshot on the first replica that answers, and returns its file in parts. The timeout counts until the
     /// first part.
     pub async fn snapshot_save(&self, stale: bool) -> Result<Streaming<v1::SnapshotSaveResponse>, ClientError> {
         let ask = |channel, request| async move { cluster(channel).snapshot_save(request).await };
-        self.call(Repeat::Never, v1::SnapshotSaveRequest { stale }, ask).await
+        self.call_with_failover(RetryPolicy::Never, v1::SnapshotSaveRequest { stale }, ask).await
     }
 
     /// Watches the changes after a revision. After a lost connection it resumes without a gap.
@@ -248,10 +258,10 @@ impl Client {
         &self,
         requests: impl futures::Stream<Item = v1::SessionRequest> + Send + 'static,
     ) -> Result<Streaming<v1::SessionResponse>, Status> {
-        Ok(gateway(self.endpoints[0].channel(&self.access)).session(self.request(requests)).await?.into_inner())
+        Ok(gateway(self.endpoints[0].channel(&self.access)).session(self.build_request(requests)).await?.into_inner())
     }
 
-    fn request<Q>(&self, message: Q) -> Request<Q> {
+    fn build_request<Q>(&self, message: Q) -> Request<Q> {
         let mut request = Request::new(message);
         if let Some(authorization) = &self.authorization {
             request.metadata_mut().insert("authorization", authorization.clone());
@@ -263,48 +273,54 @@ impl Client {
     }
 
     /// Asks an endpoint for the ID of its Raft cluster. `None` if it has none yet, or withholds it from this client.
-    async fn identify(&self, endpoint: &Target, timeout: Duration) -> Result<Option<String>, Attempt> {
-        let mut request = self.request(v1::MemberListRequest {});
+    async fn fetch_cluster_id(&self, endpoint: &Target, timeout: Duration) -> Result<Option<String>, AttemptError> {
+        let mut request = self.build_request(v1::MemberListRequest {});
         request.set_timeout(timeout);
         let deadline = Instant::now() + timeout;
         match cluster(endpoint.channel(&self.access)).member_list(request).await.map(Response::into_inner) {
             Ok(members) => {
-                endpoint.responds.store(true, Ordering::Relaxed);
+                endpoint.is_responsive.store(true, Ordering::Relaxed);
                 Ok(Some(members.cluster_id).filter(|id| !id.is_empty() && !members.items.is_empty()))
             }
-            Err(status) => match self.failed(endpoint, &status, Repeat::Never, deadline).await {
-                Attempt::Final(_) => Ok(None),
+            Err(status) => match self.diagnose_failure(endpoint, &status, RetryPolicy::Never, deadline).await {
+                AttemptError::Final(_) => Ok(None),
                 // The call is read-only, so it does not matter whether it arrived.
-                Attempt::Unknown(why) => Err(Attempt::NotSent(why)),
+                AttemptError::Unknown(why) => Err(AttemptError::NotSent(why)),
                 attempt => Err(attempt),
             },
         }
     }
 
     /// Classifies a failed attempt, and looks for the cause if its connection broke.
-    async fn failed(&self, endpoint: &Target, status: &Status, repeat: Repeat, deadline: Instant) -> Attempt {
-        let attempt = attempt(status);
-        let responds = matches!(attempt, Attempt::Final(_)) || crate::failure(status).is_some();
-        endpoint.responds.store(responds, Ordering::Relaxed);
-        if !broke(status) {
+    async fn diagnose_failure(
+        &self,
+        endpoint: &Target,
+        status: &Status,
+        repeat: RetryPolicy,
+        deadline: Instant,
+    ) -> AttemptError {
+        let attempt = classify_status(status);
+        let responds = matches!(attempt, AttemptError::Final(_)) || crate::failure(status).is_some();
+        endpoint.is_responsive.store(responds, Ordering::Relaxed);
+        if !is_broken_connection(status) {
             return attempt;
         }
         let deadline = deadline.min(Instant::now() + self.access.open_timeout());
         let diagnosis = diagnosis::diagnose(&self.access, endpoint.address.as_str());
         match (tokio::time::timeout_at(deadline.into(), diagnosis).await.ok().flatten(), attempt) {
             // The call may have used a connection that predates the misconfiguration.
-            (Some(why), Attempt::Unknown(_)) if !matches!(repeat, Repeat::Never | Repeat::Read) => {
-                Attempt::Unknown(why)
+            (Some(why), AttemptError::Unknown(_)) if !matches!(repeat, RetryPolicy::Never | RetryPolicy::Read) => {
+                AttemptError::Unknown(why)
             }
-            (Some(why), _) => Attempt::Rejected(why),
+            (Some(why), _) => AttemptError::ProtocolMismatch(why),
             (None, attempt) => attempt,
         }
     }
 
     /// Calls one endpoint after another, as far as `repeat` allows.
-    async fn call<Q, R, F>(
+    async fn call_with_failover<Q, R, F>(
         &self,
-        repeat: Repeat,
+        repeat: RetryPolicy,
         request: Q,
         call: impl Fn(Channel, Request<Q>) -> F,
     ) -> Result<R, ClientError>
@@ -315,7 +331,7 @@ impl Client {
         let deadline = Instant::now() + self.timeout;
         let (mut maybe_done, mut tried) = (None, Vec::new());
         for round in 0.. {
-            let mut may_succeed = matches!(repeat, Repeat::Idempotent | Repeat::Background);
+            let mut may_succeed = matches!(repeat, RetryPolicy::Idempotent | RetryPolicy::Background);
             let first = self.preferred.load(Ordering::Relaxed);
             for step in 0..self.endpoints.len() {
                 let at = (first + step) % self.endpoints.len();
@@ -329,46 +345,47 @@ impl Client {
                 }
                 let others = self.endpoints.len() - step - 1;
                 // A write cannot move on from an endpoint that hangs, so it goes only to one that responds.
-                let is_doubtful = self.endpoints.len() > 1 && !endpoint.responds.load(Ordering::Relaxed);
-                let probed = if repeat == Repeat::Write && is_doubtful {
-                    self.identify(endpoint, Repeat::Read.share(round, left, others)).await.err()
+                let may_hang = self.endpoints.len() > 1 && !endpoint.is_responsive.load(Ordering::Relaxed);
+                let probed = if repeat == RetryPolicy::Write && may_hang {
+                    self.fetch_cluster_id(endpoint, RetryPolicy::Read.attempt_timeout(round, left, others)).await.err()
                 } else {
                     None
                 };
                 let attempt = if let Some(attempt) = probed {
                     attempt
                 } else {
-                    let mut message = self.request(request.clone());
-                    message.set_timeout(repeat.share(
+                    let mut message = self.build_request(request.clone());
+                    message.set_timeout(repeat.attempt_timeout(
                         round,
                         deadline.saturating_duration_since(Instant::now()),
                         others,
                     ));
                     let status = match call(endpoint.channel(&self.access), message).await {
                         Ok(response) => {
-                            endpoint.responds.store(true, Ordering::Relaxed);
+                            endpoint.is_responsive.store(true, Ordering::Relaxed);
                             self.preferred.store(at, Ordering::Relaxed);
                             return Ok(response.into_inner());
                         }
                         Err(status) => status,
                     };
-                    self.failed(endpoint, &status, repeat, deadline).await
+                    self.diagnose_failure(endpoint, &status, repeat, deadline).await
                 };
-                may_succeed |= repeat != Repeat::Never && !matches!(attempt, Attempt::Absent(_) | Attempt::Rejected(_));
+                may_succeed |= repeat != RetryPolicy::Never
+                    && !matches!(attempt, AttemptError::ConnectFailed(_) | AttemptError::ProtocolMismatch(_));
                 match attempt {
-                    Attempt::Final(ClientError::FateUnknown { why }) | Attempt::Unknown(why) => {
+                    AttemptError::Final(ClientError::FateUnknown { why }) | AttemptError::Unknown(why) => {
                         match repeat {
-                            Repeat::Write => return Err(ClientError::FateUnknown { why }),
-                            Repeat::Idempotent | Repeat::Background => maybe_done = Some(why.clone()),
-                            Repeat::Never | Repeat::Read => {}
+                            RetryPolicy::Write => return Err(ClientError::FateUnknown { why }),
+                            RetryPolicy::Idempotent | RetryPolicy::Background => maybe_done = Some(why.clone()),
+                            RetryPolicy::Never | RetryPolicy::Read => {}
                         }
                         tried.push((endpoint.name.clone(), why));
                     }
-                    Attempt::Final(error) => return Err(error),
-                    attempt => tried.push((endpoint.name.clone(), attempt.why())),
+                    AttemptError::Final(error) => return Err(error),
+                    attempt => tried.push((endpoint.name.clone(), attempt.into_message())),
                 }
             }
-            let pause = repeat.pause(round);
+            let pause = repeat.backoff(round);
             if !may_succeed || Instant::now() + pause >= deadline {
                 break;
             }
@@ -388,7 +405,7 @@ macro_rules! calls {
             $(
                 $(#[$doc])*
                 pub async fn $name(&self, request: v1::$request) -> Result<v1::$response, ClientError> {
-                    self.call(Repeat::$repeat, request, |channel, request| async move {
+                    self.call_with_failover(RetryPolicy::$repeat, request, |channel, request| async move {
                         $client(channel).$name(request).await
                     })
                     .await
@@ -456,7 +473,7 @@ calls! {
 }
 
 /// Collects a stream. A stream without a message is an error.
-async fn whole<T>(answer: Response<Streaming<T>>) -> Result<Response<Vec<T>>, Status> {
+async fn collect_stream<T>(answer: Response<Streaming<T>>) -> Result<Response<Vec<T>>, Status> {
     let mut stream = answer.into_inner();
     let mut parts = Vec::new();
     while let Some(part) = stream.message().await? {
@@ -469,37 +486,39 @@ async fn whole<T>(answer: Response<Streaming<T>>) -> Result<Response<Vec<T>>, St
 }
 
 fn ledger(channel: Channel) -> LedgerClient<Channel> {
-    LedgerClient::new(channel).max_decoding_message_size(ANSWER_MAX)
+    LedgerClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
 }
 
 fn agent(channel: Channel) -> AgentClient<Channel> {
-    AgentClient::new(channel).max_decoding_message_size(ANSWER_MAX)
+    AgentClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
 }
 
 fn gateway(channel: Channel) -> GatewayClient<Channel> {
-    GatewayClient::new(channel).max_decoding_message_size(ANSWER_MAX)
+    GatewayClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
 }
 
 fn cluster(channel: Channel) -> ClusterClient<Channel> {
-    ClusterClient::new(channel).max_decoding_message_size(ANSWER_MAX)
+    ClusterClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
 }
 
-fn attempt(status: &Status) -> Attempt {
-    if let Some(error) = ClientError::of(status) {
-        return Attempt::Final(error);
+fn classify_status(status: &Status) -> AttemptError {
+    if let Some(error) = ClientError::from_status(status) {
+        return AttemptError::Final(error);
     }
     let why = with_causes(status);
     match (crate::failure(status), status.code()) {
-        (Some(Reason::NoLeader(_) | Reason::Expired(_)), _) => Attempt::NotSent(why),
-        _ if failed_handshake(status) => Attempt::Rejected(why),
-        _ if is_absent(status) => Attempt::Absent(why),
-        _ if never_sent(status) => Attempt::NotSent(why),
+        (Some(Reason::NoLeader(_) | Reason::Expired(_)), _) => AttemptError::NotSent(why),
+        _ if is_handshake_error(status) => AttemptError::ProtocolMismatch(why),
+        _ if is_connect_error(status) => AttemptError::ConnectFailed(why),
+        _ if never_sent(status) => AttemptError::NotSent(why),
         // tonic's message for a response from an HTTP server without gRPC.
-        (None, Code::Unimplemented) if why.contains("HTTP status code 404") => Attempt::Rejected(NOT_GRPC.to_owned()),
+        (None, Code::Unimplemented) if why.contains("HTTP status code 404") => {
+            AttemptError::ProtocolMismatch(NOT_GRPC.to_owned())
+        }
         // A replica or a proxy answers these before it looks at the call, so nothing was done.
         (None, code @ (Code::Unimplemented | Code::PermissionDenied | Code::Unauthenticated)) => {
-            Attempt::Final(ClientError::Other { code, message: why })
+            AttemptError::Final(ClientError::Other { code, message: why })
         }
-        _ => Attempt::Unknown(why),
+        _ => AttemptError::Unknown(why),
     }
 }

@@ -13,9 +13,9 @@ use tonic::Status;
 /// (`client::dispatch::Envelope::drop`, `client::conn::http2::SendRequest`).
 #[must_use]
 pub fn never_sent(status: &Status) -> bool {
-    let is_unread = |error: &hyper::Error| error.is_canceled() || is_turned_away(error);
-    is_absent(status)
-        || causes(status).any(|cause| took_too_long_to_connect(cause) || cause.downcast_ref().is_some_and(is_unread))
+    let is_unread = |error: &hyper::Error| error.is_canceled() || is_refused_by_http2(error);
+    is_connect_error(status)
+        || causes(status).any(|cause| is_connect_timeout(cause) || cause.downcast_ref().is_some_and(is_unread))
 }
 
 /// The message of a status, followed by each of its causes that says more.
@@ -35,36 +35,36 @@ pub fn with_causes(status: &Status) -> String {
 /// h2 0.4 fails a call with the server's `GOAWAY` only if its stream is above the last one that the server accepts
 /// (`Streams::recv_go_away`), or if hyper has not begun to send its body (`ClientTask::poll`). hyper does not expose
 /// h2's type, so the text decides. If the text changes, the outcome of such calls is unknown, and a test below fails.
-fn is_turned_away(error: &hyper::Error) -> bool {
+fn is_refused_by_http2(error: &hyper::Error) -> bool {
     error.source().map(ToString::to_string).is_some_and(|text| {
         text.starts_with("connection error received: ") || text.starts_with("stream error received: refused stream")
     })
 }
 
 /// A connect timeout does not count: the server may be busy.
-pub(super) fn is_absent(status: &Status) -> bool {
+pub(super) fn is_connect_error(status: &Status) -> bool {
     causes(status).any(<dyn Error>::is::<tonic::ConnectError>)
 }
 
 /// Whether a TLS handshake has failed because of what the other side sent.
-pub(super) fn failed_handshake(status: &Status) -> bool {
+pub(super) fn is_handshake_error(status: &Status) -> bool {
     let is_tls = |error: &io::Error| error.kind() == io::ErrorKind::InvalidData;
-    is_absent(status) && causes(status).any(|cause| cause.downcast_ref().is_some_and(is_tls))
+    is_connect_error(status) && causes(status).any(|cause| cause.downcast_ref().is_some_and(is_tls))
 }
 
 /// Whether an open connection has failed. A timeout does not count.
-pub(super) fn broke(status: &Status) -> bool {
+pub(super) fn is_broken_connection(status: &Status) -> bool {
     let is_late = |cause: &(dyn Error + 'static)| {
         cause.is::<tonic::TimeoutExpired>()
             || cause.downcast_ref().is_some_and(hyper::Error::is_timeout)
-            || took_too_long_to_connect(cause)
+            || is_connect_timeout(cause)
     };
-    status.source().is_some() && !is_absent(status) && !causes(status).any(is_late)
+    status.source().is_some() && !is_connect_error(status) && !causes(status).any(is_late)
 }
 
 /// tonic 0.14 applies the connect timeout outside of its `ConnectError`. A timeout on an open connection has an OS
 /// error code instead of `Elapsed`.
-fn took_too_long_to_connect(cause: &(dyn Error + 'static)) -> bool {
+fn is_connect_timeout(cause: &(dyn Error + 'static)) -> bool {
     let cause = cause.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
     cause.is_some_and(<dyn Error + Send + Sync>::is::<Elapsed>)
 }
@@ -181,6 +181,6 @@ mod tests {
         let channel = never.channel(&endpoint.connect_timeout(std::time::Duration::from_millis(1)));
         let mut client = crate::v1::cluster_client::ClusterClient::new(channel);
         let status = client.status(crate::v1::StatusRequest::default()).await.expect_err("it takes too long");
-        assert!(never_sent(&status) && !is_absent(&status), "{status:?}");
+        assert!(never_sent(&status) && !is_connect_error(&status), "{status:?}");
     }
 }

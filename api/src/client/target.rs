@@ -20,7 +20,7 @@ pub struct Target {
     pub name: String,
     pub address: HostPort,
     /// Whether its last call got a response, even an error.
-    pub responds: AtomicBool,
+    pub is_responsive: AtomicBool,
     endpoint: Endpoint,
     channels: Mutex<Channels>,
 }
@@ -48,7 +48,7 @@ impl Target {
             .keep_alive_timeout(KEEP_ALIVE)
             .keep_alive_while_idle(true);
         let channels = Mutex::new(Channels { own: Some(access.channel(&endpoint)), borrowed: Weak::new() });
-        Ok(Target { name: name.to_owned(), address, responds: AtomicBool::new(false), endpoint, channels })
+        Ok(Target { name: name.to_owned(), address, is_responsive: AtomicBool::new(false), endpoint, channels })
     }
 
     pub fn channel(&self, access: &Access) -> Channel {

@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 use futures::future::{join_all, pending};
 use tonic::Streaming;
 
-use super::{BACKOFF, Client, ClientError, Repeat, ledger};
+use super::{BACKOFF, Client, ClientError, RetryPolicy, ledger};
 use crate::v1::{WatchRequest, WatchResponse};
 
 /// How often a watch without a connection asks whether the endpoints have another Raft cluster.
-const RESTORE_CHECK: Duration = Duration::from_secs(1);
+const RESTORE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The changes after a revision. It resumes after a lost connection.
 #[derive(Debug)]
@@ -32,8 +32,8 @@ impl Watch {
             let stream = match &mut self.stream {
                 Some(stream) => stream,
                 None => self.stream.insert(tokio::select! {
-                    opened = connect(&self.client, &self.request) => opened?,
-                    error = await_restore(&self.client) => return Err(error),
+                    opened = open_watch_stream(&self.client, &self.request) => opened?,
+                    error = wait_for_cluster_change(&self.client) => return Err(error),
                 }),
             };
             match stream.message().await {
@@ -44,7 +44,7 @@ impl Watch {
                 Ok(None) => self.stream = None,
                 Err(status) => {
                     self.stream = None;
-                    match ClientError::of(&status) {
+                    match ClientError::from_status(&status) {
                         Some(error @ (ClientError::TooOld { .. } | ClientError::Invalid { .. })) => return Err(error),
                         _ => tokio::time::sleep(BACKOFF).await,
                     }
@@ -55,11 +55,13 @@ impl Watch {
 }
 
 /// Opens the stream at any endpoint. It retries until the client's timeout has passed.
-async fn connect(client: &Client, request: &WatchRequest) -> Result<Streaming<WatchResponse>, ClientError> {
+async fn open_watch_stream(client: &Client, request: &WatchRequest) -> Result<Streaming<WatchResponse>, ClientError> {
     let deadline = Instant::now() + client.timeout;
     loop {
         let opened = client
-            .call(Repeat::Read, request.clone(), |channel, request| async move { ledger(channel).watch(request).await })
+            .call_with_failover(RetryPolicy::Read, request.clone(), |channel, request| async move {
+                ledger(channel).watch(request).await
+            })
             .await;
         match opened {
             Err(ClientError::Unreachable { .. }) if Instant::now() + BACKOFF < deadline => {
@@ -71,12 +73,13 @@ async fn connect(client: &Client, request: &WatchRequest) -> Result<Streaming<Wa
 }
 
 /// Returns once all responding endpoints belong to another Raft cluster than the one that the client first found.
-async fn await_restore(client: &Client) -> ClientError {
+async fn wait_for_cluster_change(client: &Client) -> ClientError {
     let Some(own) = client.cluster.as_ref().and_then(|it| it.to_str().ok()) else { return pending().await };
     let unbound = Client { cluster: None, ..client.clone() };
     loop {
-        tokio::time::sleep(RESTORE_CHECK).await;
-        let answers = join_all(unbound.endpoints.iter().map(|it| unbound.identify(it, RESTORE_CHECK))).await;
+        tokio::time::sleep(RESTORE_CHECK_INTERVAL).await;
+        let answers =
+            join_all(unbound.endpoints.iter().map(|it| unbound.fetch_cluster_id(it, RESTORE_CHECK_INTERVAL))).await;
         let found: Vec<String> = answers.into_iter().flatten().flatten().collect();
         if let Some(other) = found.first().filter(|_| found.iter().all(|it| it != own)) {
             let why = format!(

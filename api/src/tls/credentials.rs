@@ -12,7 +12,7 @@ use rustls::{ClientConfig, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
-use super::explanation::explain;
+use super::explanation::add_likely_cause;
 use super::files::{CredentialError, CredentialFiles, Pem, PemText};
 use super::identity::{Identity, ParseError};
 use super::replica_check::{self, CertificateFault};
@@ -28,18 +28,18 @@ const HTTP2: &[u8] = b"h2";
 pub struct Credentials {
     /// `None` if they were not read from files.
     files: Option<CredentialFiles>,
-    current: RwLock<Current>,
+    current: RwLock<LoadedConfig>,
 }
 
 #[derive(Clone)]
-struct Current {
+struct LoadedConfig {
     pem: Arc<Pem>,
     client: Arc<ClientConfig>,
     /// `None` if this process has no certificate.
     server: Option<Arc<ServerConfig>>,
 }
 
-impl std::fmt::Debug for Current {
+impl std::fmt::Debug for LoadedConfig {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         // The key must not come into any log.
         f.debug_struct("Current").field("expires", &self.pem.expires).finish_non_exhaustive()
@@ -49,13 +49,13 @@ impl std::fmt::Debug for Current {
 impl Credentials {
     /// Reads the files.
     pub fn read(files: CredentialFiles) -> Result<Credentials, CredentialError> {
-        let current = Current::new(Pem::read(&files)?)?;
+        let current = LoadedConfig::new(Pem::read(&files)?)?;
         Ok(Credentials { files: Some(files), current: RwLock::new(current) })
     }
 
     /// Credentials from a PEM CA bundle and, optionally, a PEM certificate and key.
     pub fn of(authorities: PemText, own: Option<(PemText, PemText)>) -> Result<Credentials, CredentialError> {
-        let current = Current::new(Pem::of(authorities, own)?)?;
+        let current = LoadedConfig::new(Pem::parse(authorities, own)?)?;
         Ok(Credentials { files: None, current: RwLock::new(current) })
     }
 
@@ -66,7 +66,7 @@ impl Credentials {
         if pem == *self.current().pem {
             return Ok(false);
         }
-        let current = Current::new(pem)?;
+        let current = LoadedConfig::new(pem)?;
         *self.current.write() = current;
         Ok(true)
     }
@@ -79,7 +79,7 @@ impl Credentials {
     /// Why others will reject this certificate from a replica that advertises `address`, given the replicas'
     /// organization.
     pub fn faults_as_replica(&self, address: &str, organization: &str) -> Vec<CertificateFault> {
-        replica_check::faults(&self.current().pem, address, organization)
+        replica_check::find_certificate_faults(&self.current().pem, address, organization)
     }
 
     /// Runs the client handshake. The server's certificate must be signed by a trusted CA and be valid for the host of
@@ -90,10 +90,10 @@ impl Credentials {
     {
         let name = server_name(address).map_err(refuse_handshake)?;
         let connector = TlsConnector::from(self.current().client);
-        let stream = connector.connect(name, stream).await.map_err(explain)?;
+        let stream = connector.connect(name, stream).await.map_err(add_likely_cause)?;
         if let Some(group) = group {
             let identity =
-                identity(stream.get_ref().1.peer_certificates()).map_err(refuse_handshake)?.unwrap_or_default();
+                peer_identity(stream.get_ref().1.peer_certificates()).map_err(refuse_handshake)?.unwrap_or_default();
             if !identity.is_in(group) {
                 let groups = identity.groups.join(", ");
                 let user = identity.user;
@@ -115,11 +115,11 @@ impl Credentials {
             return Err(io::Error::other("this process has no certificate"));
         };
         let stream = TlsAcceptor::from(config).accept(stream).await?;
-        let identity = identity(stream.get_ref().1.peer_certificates()).map_err(refuse_handshake)?;
+        let identity = peer_identity(stream.get_ref().1.peer_certificates()).map_err(refuse_handshake)?;
         Ok((stream, identity))
     }
 
-    fn current(&self) -> Current {
+    fn current(&self) -> LoadedConfig {
         self.current.read().clone()
     }
 }
@@ -129,17 +129,19 @@ fn refuse_handshake(cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) 
 }
 
 /// The peer's identity, if it presented a certificate.
-fn identity(certificates: Option<&[rustls::pki_types::CertificateDer<'_>]>) -> Result<Option<Identity>, ParseError> {
+fn peer_identity(
+    certificates: Option<&[rustls::pki_types::CertificateDer<'_>]>,
+) -> Result<Option<Identity>, ParseError> {
     certificates.and_then(|chain| chain.first()).map(Identity::parse_subject).transpose()
 }
 
-impl Current {
-    fn new(pem: Pem) -> Result<Current, CredentialError> {
+impl LoadedConfig {
+    fn new(pem: Pem) -> Result<LoadedConfig, CredentialError> {
         let unusable = |why| CredentialError::Unusable { path: pem.path.clone(), why };
         let provider = Arc::new(ring::default_provider());
         let client = client_config(&pem, provider.clone()).map_err(unusable)?;
         let server = server_config(&pem, provider).map_err(unusable)?;
-        Ok(Current { pem: Arc::new(pem), client: Arc::new(client), server: server.map(Arc::new) })
+        Ok(LoadedConfig { pem: Arc::new(pem), client: Arc::new(client), server: server.map(Arc::new) })
     }
 }
 

@@ -5,14 +5,14 @@ use std::io;
 use rustls::{AlertDescription as Alert, CertificateError, Error};
 
 /// Puts the likely cause in front of an error that a TLS client got. Other errors stay as they are.
-pub(crate) fn explain(error: io::Error) -> io::Error {
-    match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()).and_then(cause) {
+pub(crate) fn add_likely_cause(error: io::Error) -> io::Error {
+    match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()).and_then(likely_cause) {
         Some(cause) => io::Error::new(error.kind(), format!("{cause} ({error})")),
         None => error,
     }
 }
 
-fn cause(error: &Error) -> Option<&'static str> {
+fn likely_cause(error: &Error) -> Option<&'static str> {
     Some(match error {
         Error::InvalidMessage(_) => "it does not use TLS, but this client is configured with a CA bundle",
         Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {

@@ -17,7 +17,7 @@ mod replica_check;
 mod server_name;
 
 pub use credentials::Credentials;
-pub(crate) use explanation::explain;
+pub(crate) use explanation::add_likely_cause;
 pub use files::{CredentialError, CredentialFiles, KeyPairFiles, PemText};
 pub use identity::Identity;
 pub use replica_check::CertificateFault;

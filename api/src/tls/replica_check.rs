@@ -29,7 +29,7 @@ pub enum CertificateFault {
 }
 
 /// The faults of the certificate of a replica that advertises `address`.
-pub(super) fn faults(pem: &Pem, address: &str, organization: &str) -> Vec<CertificateFault> {
+pub(super) fn find_certificate_faults(pem: &Pem, address: &str, organization: &str) -> Vec<CertificateFault> {
     let Some((own, intermediates)) = pem.own.as_ref().and_then(|(chain, _)| chain.split_first()) else {
         return Vec::new();
     };

@@ -17,12 +17,12 @@ pub const AUTHORITIES: &str = "ca.crt";
 /// The files that a CA has only while it is rotated.
 pub const NEXT_CERTIFICATE: &str = "next.crt";
 pub const NEXT_KEY: &str = "next.key";
-pub const FORMER: &str = "former.crt";
+pub const PREVIOUS_CERTIFICATE: &str = "former.crt";
 
 /// The name prefix of the Secrets.
-pub const SECRETS: &str = "holdfast-";
+pub const SECRET_PREFIX: &str = "holdfast-";
 /// The ConfigMap that publishes the CA bundle under the key [`AUTHORITIES`].
-pub const PUBLIC: &str = "holdfast-ca.crt";
+pub const CA_CONFIG_MAP: &str = "holdfast-ca.crt";
 
 /// The CA's name in the store.
 pub const AUTHORITY: &str = "ca";
@@ -31,7 +31,7 @@ pub const CLUSTER_TOKEN: (&str, &str) = ("cluster-token", "token");
 
 /// A certificate to issue.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Wanted {
+pub struct CertificateSpec {
     /// Its name in the store, and its CN.
     pub name: String,
     /// Its organization (O). rcgen 0.14 keeps only one (`DistinguishedName::push`).
@@ -51,10 +51,10 @@ pub enum BadSubject {
     Organizations,
 }
 
-impl Wanted {
+impl CertificateSpec {
     /// Reads `NAME=HOST,...`.
-    pub fn replica(text: &str) -> Result<Wanted, BadSubject> {
-        let (name, hosts) = pair(text, "HOST,...")?;
+    pub fn parse_replica(text: &str) -> Result<CertificateSpec, BadSubject> {
+        let (name, hosts) = parse_name_and_values(text, "HOST,...")?;
         let is_host = |host: &str| match host.strip_prefix("*.").unwrap_or(host).parse() {
             Ok(Host::Ip(ip)) => !ip.is_unspecified() && !host.starts_with('*'),
             Ok(Host::Name(name)) => !name.ends_with('.'),
@@ -65,23 +65,23 @@ impl Wanted {
         }
         // Probes and local clients use these.
         let local = ["localhost", "127.0.0.1", "::1"].map(str::to_owned);
-        Ok(Wanted { name, organization: String::new(), hosts: hosts.into_iter().chain(local).collect() })
+        Ok(CertificateSpec { name, organization: String::new(), hosts: hosts.into_iter().chain(local).collect() })
     }
 
     /// Reads `NAME=ORGANIZATION`.
-    pub fn user(text: &str) -> Result<Wanted, BadSubject> {
-        let (name, organizations) = pair(text, "ORGANIZATION")?;
+    pub fn parse_user(text: &str) -> Result<CertificateSpec, BadSubject> {
+        let (name, organizations) = parse_name_and_values(text, "ORGANIZATION")?;
         let [organization] = organizations.try_into().map_err(|_| BadSubject::Organizations)?;
-        Ok(Wanted { name, organization, hosts: Vec::new() })
+        Ok(CertificateSpec { name, organization, hosts: Vec::new() })
     }
 
-    pub fn of(mut self, organization: &str) -> Wanted {
+    pub fn with_organization(mut self, organization: &str) -> CertificateSpec {
         organization.clone_into(&mut self.organization);
         self
     }
 }
 
-fn pair(text: &str, what: &'static str) -> Result<(String, Vec<String>), BadSubject> {
+fn parse_name_and_values(text: &str, what: &'static str) -> Result<(String, Vec<String>), BadSubject> {
     let (name, values) = text.split_once('=').ok_or(BadSubject::Syntax { values: what })?;
     let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
     let values: Vec<String> = values.split(',').map(|value| value.trim().to_owned()).collect();

@@ -7,27 +7,27 @@ use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
 /// The X.509 fields that decide whether a certificate must be reissued.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Issued {
-    pub from: OffsetDateTime,
-    pub until: OffsetDateTime,
+pub struct CertificateInfo {
+    pub not_before: OffsetDateTime,
+    pub not_after: OffsetDateTime,
     /// The subject alternative names, sorted.
     pub hosts: Vec<String>,
     /// The subject's organizations (O).
     pub organizations: Vec<String>,
     /// The authority key identifier.
-    pub authority: Option<Vec<u8>>,
+    pub authority_key_id: Option<Vec<u8>>,
     /// The subject key identifier.
-    pub key: Option<Vec<u8>>,
+    pub subject_key_id: Option<Vec<u8>>,
 }
 
-impl Issued {
+impl CertificateInfo {
     /// Reads the first certificate of a PEM text. `None` if there is none that can be read.
-    pub fn read(pem: &str) -> Option<Issued> {
+    pub fn from_pem(pem: &str) -> Option<CertificateInfo> {
         let der = CertificateDer::from_pem_slice(pem.as_bytes()).ok()?;
         let (_, certificate) = X509Certificate::from_der(&der).ok()?;
         let names = certificate.subject_alternative_name().ok().flatten();
         let names = names.map(|names| names.value.general_names.clone()).unwrap_or_default();
-        let mut hosts: Vec<String> = names.iter().filter_map(host).collect();
+        let mut hosts: Vec<String> = names.iter().filter_map(san_to_host).collect();
         hosts.sort();
         let organizations = certificate.subject().iter_organization();
         let organizations = organizations.filter_map(|name| name.as_str().ok().map(str::to_owned)).collect();
@@ -44,16 +44,23 @@ impl Issued {
         let validity = certificate.validity();
         let time = |at: i64| OffsetDateTime::from_unix_timestamp(at).ok();
         let (from, until) = (time(validity.not_before.timestamp())?, time(validity.not_after.timestamp())?);
-        Some(Issued { from, until, hosts, organizations, authority, key })
+        Some(CertificateInfo {
+            not_before: from,
+            not_after: until,
+            hosts,
+            organizations,
+            authority_key_id: authority,
+            subject_key_id: key,
+        })
     }
 
     /// Whether less than a third of its lifetime is left.
-    pub fn is_due(&self, now: OffsetDateTime) -> bool {
-        now + (self.until - self.from) / 3 > self.until
+    pub fn needs_renewal(&self, now: OffsetDateTime) -> bool {
+        now + (self.not_after - self.not_before) / 3 > self.not_after
     }
 }
 
-fn host(name: &GeneralName<'_>) -> Option<String> {
+fn san_to_host(name: &GeneralName<'_>) -> Option<String> {
     match name {
         GeneralName::DNSName(name) => Some((*name).to_owned()),
         GeneralName::IPAddress(bytes) => {

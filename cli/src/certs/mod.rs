@@ -25,7 +25,7 @@ use time::OffsetDateTime;
 use crate::commands;
 use crate::failure::Failure;
 use authority::Authority;
-use bundle::{AUTHORITY, CLUSTER_TOKEN, Files, Wanted};
+use bundle::{AUTHORITY, CLUSTER_TOKEN, CertificateSpec, Files};
 use store::Store;
 
 /// See `holdfast certs --help`.
@@ -39,17 +39,17 @@ pub struct CertsArgs {
     #[arg(long, value_name = "DIR", required_unless_present = "secrets", conflicts_with = "secrets")]
     dir: Option<PathBuf>,
     /// Store the certificates as Secrets named holdfast-NAME in this namespace
-    #[arg(long, value_name = "NAMESPACE", value_parser = commands::object_name)]
+    #[arg(long, value_name = "NAMESPACE", value_parser = commands::parse_object_name)]
     secrets: Option<String>,
     #[command(flatten)]
     kubeconfig: Kubeconfig,
     /// Issue a replica certificate for these DNS names and IPs; repeatable
-    #[arg(long = "replica", value_name = "NAME=HOST,...", required = true, value_parser = Wanted::replica)]
-    replicas: Vec<Wanted>,
+    #[arg(long = "replica", value_name = "NAME=HOST,...", required = true, value_parser = CertificateSpec::parse_replica)]
+    replicas: Vec<CertificateSpec>,
     /// Issue a client certificate with this user (CN) and group (O); repeatable
     #[arg(long = "user", value_name = "NAME=ORGANIZATION", default_value = "admin=holdfast:admins")]
-    #[arg(value_parser = Wanted::user)]
-    users: Vec<Wanted>,
+    #[arg(value_parser = CertificateSpec::parse_user)]
+    users: Vec<CertificateSpec>,
     /// The organization (O) of replica certificates
     #[arg(long, value_name = "NAME", default_value = "holdfast:replicas", value_parser = NonEmptyStringValueParser::new())]
     replica_organization: String,
@@ -61,7 +61,9 @@ pub struct CertsArgs {
 /// Creates and renews certificates.
 pub async fn run(args: CertsArgs) -> Result<(), Failure> {
     let mut names = BTreeSet::new();
-    if let Some(Wanted { name, .. }) = args.replicas.iter().chain(&args.users).find(|it| !names.insert(&it.name)) {
+    if let Some(CertificateSpec { name, .. }) =
+        args.replicas.iter().chain(&args.users).find(|it| !names.insert(&it.name))
+    {
         let why = "each --replica and --user needs a unique name, and the default user is admin";
         return Err(Failure::Usage(format!("two certificates are named {name}: {why}")));
     }
@@ -71,44 +73,44 @@ pub async fn run(args: CertsArgs) -> Result<(), Failure> {
     let now = OffsetDateTime::now_utc();
     let store = match (args.dir, args.secrets) {
         (Some(dir), _) => Store::Directory(dir),
-        (None, namespace) => Store::secrets(&args.kubeconfig, namespace.unwrap_or_default()).await?,
+        (None, namespace) => Store::connect_to_secrets(&args.kubeconfig, namespace.unwrap_or_default()).await?,
     };
-    let mut former = store.read(AUTHORITY).await?;
-    let mut authority = Authority::of(former.files.take())?;
-    let replicas = args.replicas.into_iter().map(|wanted| wanted.of(&args.replica_organization));
+    let mut previous = store.read(AUTHORITY).await?;
+    let mut authority = Authority::from_files(previous.files.take())?;
+    let replicas = args.replicas.into_iter().map(|wanted| wanted.with_organization(&args.replica_organization));
     let mut all = Vec::new();
     for wanted in replicas.chain(args.users) {
         let existing = store.read(&wanted.name).await?;
         all.push((wanted, existing));
     }
     let files: Vec<&Files> = all.iter().filter_map(|(_, existing)| existing.files.as_ref()).collect();
-    let mut said = authority.advance(now, args.rotate_authority, &files)?;
+    let mut messages = authority.advance_rotation(now, args.rotate_authority, &files)?;
     // The CA bundle is written before the first certificate that needs it.
-    store.write(AUTHORITY, authority.files(), &former).await?;
-    store.publish(&authority.trusted()).await?;
+    store.write(AUTHORITY, authority.to_files(), &previous).await?;
+    store.publish_ca_bundle(&authority.trust_bundle()).await?;
     // Replicas may start as soon as they have a certificate, so the token comes before that.
-    said.extend(make_cluster_token(&store).await?);
+    messages.extend(ensure_cluster_token(&store).await?);
     for (wanted, existing) in all {
-        if let Some((bundle, why)) = authority.renewed(&wanted, existing.files.as_ref(), now)? {
+        if let Some((bundle, why)) = authority.renew_if_needed(&wanted, existing.files.as_ref(), now)? {
             store.write(&wanted.name, bundle, &existing).await?;
-            said.push(format!("{}: {why}", wanted.name));
+            messages.push(format!("{}: {why}", wanted.name));
         }
     }
-    if said.is_empty() {
-        said.push("all certificates are up to date".to_owned());
+    if messages.is_empty() {
+        messages.push("all certificates are up to date".to_owned());
     }
-    commands::say(said.join("\n"))
+    commands::print_lines(messages.join("\n"))
 }
 
 /// Generates the cluster token if there is none. Replicas compare it for the Raft cluster's lifetime, so it is never
 /// replaced.
-async fn make_cluster_token(store: &Store) -> Result<Option<String>, Failure> {
+async fn ensure_cluster_token(store: &Store) -> Result<Option<String>, Failure> {
     let (name, file) = CLUSTER_TOKEN;
-    let former = store.read(name).await?;
-    if former.files.is_some() {
+    let previous = store.read(name).await?;
+    if previous.files.is_some() {
         return Ok(None);
     }
     let token = format!("{:032x}", rand::random::<u128>());
-    store.write(name, Files::from([(file.to_owned(), token)]), &former).await?;
+    store.write(name, Files::from([(file.to_owned(), token)]), &previous).await?;
     Ok(Some(format!("{name}: created")))
 }

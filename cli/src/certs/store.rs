@@ -12,27 +12,26 @@ use kube::api::{Patch, PatchParams};
 use kube::{Api, Client};
 use serde_json::json;
 
-use super::bundle::{AUTHORITIES, CERTIFICATE, FORMER, Files, NEXT_CERTIFICATE, NEXT_KEY, PUBLIC, SECRETS};
+use super::bundle::{
+    AUTHORITIES, CA_CONFIG_MAP, CERTIFICATE, Files, NEXT_CERTIFICATE, NEXT_KEY, PREVIOUS_CERTIFICATE, SECRET_PREFIX,
+};
 use crate::failure::Failure;
 
 /// No object has this `resourceVersion`, so a write with it creates the Secret or fails.
 const NO_VERSION: &str = "1";
 /// The field manager for server-side apply.
-const MANAGER: &str = "holdfast-certs";
+const FIELD_MANAGER: &str = "holdfast-certs";
 
 /// Certificate storage: a directory, or Kubernetes Secrets.
 pub enum Store {
     /// One subdirectory for each bundle.
     Directory(PathBuf),
     /// One Secret for each bundle.
-    Secrets {
-        client: Client,
-        namespace: String,
-    },
+    Secrets { client: Client, namespace: String },
 }
 
 /// A bundle as it was read from the store.
-pub struct Kept {
+pub struct StoredBundle {
     /// `None` if the bundle does not exist.
     pub files: Option<Files>,
     /// The Secret's `resourceVersion`. It is empty for a directory.
@@ -40,36 +39,40 @@ pub struct Kept {
 }
 
 impl Store {
-    pub async fn secrets(kubeconfig: &Kubeconfig, namespace: String) -> Result<Store, Failure> {
+    pub async fn connect_to_secrets(kubeconfig: &Kubeconfig, namespace: String) -> Result<Store, Failure> {
         Ok(Store::Secrets { client: kubeconfig.client().await?, namespace })
     }
 
     /// Reads a bundle.
-    pub async fn read(&self, name: &str) -> Result<Kept, Failure> {
+    pub async fn read(&self, name: &str) -> Result<StoredBundle, Failure> {
         match self {
-            Store::Directory(root) => Ok(Kept { files: read_directory(&root.join(name))?, version: String::new() }),
+            Store::Directory(root) => {
+                Ok(StoredBundle { files: read_directory(&root.join(name))?, version: String::new() })
+            }
             Store::Secrets { client, namespace } => {
-                let name = format!("{SECRETS}{name}");
+                let name = format!("{SECRET_PREFIX}{name}");
                 let secrets = Api::<Secret>::namespaced(client.clone(), namespace);
-                let secret = secrets.get_opt(&name).await.map_err(|error| failed("Secret", &name, &error))?;
-                let Some(secret) = secret else { return Ok(Kept { files: None, version: NO_VERSION.to_owned() }) };
+                let secret = secrets.get_opt(&name).await.map_err(|error| api_error("Secret", &name, &error))?;
+                let Some(secret) = secret else {
+                    return Ok(StoredBundle { files: None, version: NO_VERSION.to_owned() });
+                };
                 let text = |(key, ByteString(value)): (String, ByteString)| {
                     let value = String::from_utf8(value);
                     value.map(|value| (key, value)).map_err(|_| Failure::Usage(format!("Secret {name} is not UTF-8")))
                 };
                 let files: Result<Files, Failure> = secret.data.unwrap_or_default().into_iter().map(text).collect();
-                Ok(Kept { files: Some(files?), version: secret.metadata.resource_version.unwrap_or_default() })
+                Ok(StoredBundle { files: Some(files?), version: secret.metadata.resource_version.unwrap_or_default() })
             }
         }
     }
 
     /// Replaces a bundle. Fails if its Secret has changed since it was read, which means that another process is
     /// renewing certificates.
-    pub async fn write(&self, name: &str, files: Files, former: &Kept) -> Result<(), Failure> {
+    pub async fn write(&self, name: &str, files: Files, previous: &StoredBundle) -> Result<(), Failure> {
         match self {
             Store::Directory(root) => Ok(write_directory(&root.join(name), &files)?),
             Store::Secrets { client, namespace } => {
-                let name = format!("{SECRETS}{name}");
+                let name = format!("{SECRET_PREFIX}{name}");
                 let secrets = Api::<Secret>::namespaced(client.clone(), namespace);
                 let of_type = if files.contains_key(CERTIFICATE) { "kubernetes.io/tls" } else { "Opaque" };
                 let data: BTreeMap<String, ByteString> =
@@ -78,27 +81,27 @@ impl Store {
                 // certain names.
                 let patch = Patch::Apply(json!({
                     "apiVersion": "v1", "kind": "Secret", "type": of_type,
-                    "metadata": {"name": name, "resourceVersion": former.version}, "data": data,
+                    "metadata": {"name": name, "resourceVersion": previous.version}, "data": data,
                 }));
-                let written = secrets.patch(&name, &PatchParams::apply(MANAGER).force(), &patch).await;
-                written.map(drop).map_err(|error| failed("Secret", &name, &error))
+                let written = secrets.patch(&name, &PatchParams::apply(FIELD_MANAGER).force(), &patch).await;
+                written.map(drop).map_err(|error| api_error("Secret", &name, &error))
             }
         }
     }
 
     /// Publishes the CA bundle as a ConfigMap. A directory needs none, because its `ca.crt` files are world-readable.
-    pub async fn publish(&self, authorities: &str) -> Result<(), Failure> {
+    pub async fn publish_ca_bundle(&self, authorities: &str) -> Result<(), Failure> {
         let Store::Secrets { client, namespace } = self else { return Ok(()) };
         let maps = Api::<ConfigMap>::namespaced(client.clone(), namespace);
         let patch = Patch::Apply(json!({
-            "apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": PUBLIC}, "data": {AUTHORITIES: authorities},
+            "apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": CA_CONFIG_MAP}, "data": {AUTHORITIES: authorities},
         }));
-        let written = maps.patch(PUBLIC, &PatchParams::apply(MANAGER).force(), &patch).await;
-        written.map(drop).map_err(|error| failed("ConfigMap", PUBLIC, &error))
+        let written = maps.patch(CA_CONFIG_MAP, &PatchParams::apply(FIELD_MANAGER).force(), &patch).await;
+        written.map(drop).map_err(|error| api_error("ConfigMap", CA_CONFIG_MAP, &error))
     }
 }
 
-fn failed(kind: &str, name: &str, error: &kube::Error) -> Failure {
+fn api_error(kind: &str, name: &str, error: &kube::Error) -> Failure {
     match error {
         kube::Error::Api(status) => Failure::Usage(format!("{kind} {name}: {}", status.message)),
         error => Failure::Usage(format!("{kind} {name}: {error}")),
@@ -133,7 +136,8 @@ fn write_directory(directory: &Path, files: &Files) -> std::io::Result<()> {
         file.persist(directory.join(name))?;
     }
     // Remove the files of a finished rotation. Any other file may be the user's.
-    let unwanted = [NEXT_CERTIFICATE, NEXT_KEY, FORMER].into_iter().filter(|name| !files.contains_key(*name));
+    let unwanted =
+        [NEXT_CERTIFICATE, NEXT_KEY, PREVIOUS_CERTIFICATE].into_iter().filter(|name| !files.contains_key(*name));
     unwanted.map(|name| directory.join(name)).filter(|path| path.exists()).try_for_each(std::fs::remove_file)?;
     Ok(())
 }

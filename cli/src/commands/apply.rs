@@ -17,7 +17,7 @@ use super::proposal::Target;
 use crate::failure::Failure;
 
 /// Attempts to delete objects that changed while they were being deleted.
-const SWEEPS: usize = 3;
+const PRUNE_ATTEMPTS: usize = 3;
 
 /// See `holdfast apply --help`.
 #[derive(Args, Clone, Debug)]
@@ -34,7 +34,7 @@ pub struct ApplyArgs {
     ///
     /// An object that belongs to another set or to Kubernetes is refused, not overwritten. The others are still
     /// applied.
-    #[arg(long, default_value = "default", value_name = "NAME", value_parser = set_name)]
+    #[arg(long, default_value = "default", value_name = "NAME", value_parser = parse_set_name)]
     set: String,
     /// Warn about unknown fields instead of rejecting the files
     ///
@@ -49,7 +49,7 @@ pub struct ApplyArgs {
 #[error("{}", .0.allowed)]
 struct BadSetName(#[source] holdfast_server::wire::Invalid);
 
-fn set_name(text: &str) -> Result<String, BadSetName> {
+fn parse_set_name(text: &str) -> Result<String, BadSetName> {
     let name = holdfast_server::wire::name("set", text.to_owned());
     name.map(|name| name.to_string()).map_err(BadSetName)
 }
@@ -60,7 +60,7 @@ struct Declared {
     revision: Revision,
     objects: BTreeMap<ObjectId, v1::Declaration>,
     /// The mode in which the controller watches the Kubernetes API, if it does.
-    follows: Option<String>,
+    kubernetes_mode: Option<String>,
 }
 
 impl Declared {
@@ -68,7 +68,7 @@ impl Declared {
         let mut declared = Declared::default();
         for part in target.declarations().await? {
             declared.revision = part.header.unwrap_or_default().revision;
-            declared.follows = part.follows;
+            declared.kubernetes_mode = part.follows;
             for item in part.items {
                 declared.objects.insert(ObjectId::from_message(item.object.clone().unwrap_or_default())?, item);
             }
@@ -77,7 +77,7 @@ impl Declared {
     }
 
     /// The objects of this source that the plan does not declare, with their UIDs, in deletion order.
-    fn gone(&self, source: &Source, plan: &Plan) -> Vec<(ObjectId, Name)> {
+    fn objects_to_prune(&self, source: &Source, plan: &Plan) -> Vec<(ObjectId, Name)> {
         let of_source = |it: &v1::Declaration| it.source == source.to_string();
         let gone = self.objects.iter().filter(|(id, it)| of_source(it) && !plan.declared.contains_key(*id));
         let mut gone: Vec<(ObjectId, Name)> = gone.map(|(id, it)| (id.clone(), it.uid.as_str().into())).collect();
@@ -102,10 +102,10 @@ async fn prune(
     plan: &Plan,
     before: &Declared,
 ) -> Result<Vec<v1::CommandResult>, Failure> {
-    let mut left = before.gone(source, plan);
+    let mut left = before.objects_to_prune(source, plan);
     let mut unchanged_since = before.revision;
     let mut results = Vec::new();
-    for sweep in 1..=SWEEPS {
+    for sweep in 1..=PRUNE_ATTEMPTS {
         let one = |(object, uid): &(ObjectId, Name)| {
             let gone = Gone { object: object.clone(), uid: uid.clone(), unchanged_since };
             Action::Sweep(Sweep { gone: vec![gone] })
@@ -113,7 +113,7 @@ async fn prune(
         let swept = target.declare(source, &left.iter().map(one).collect::<Vec<_>>()).await?;
         let left_alone = |result: &v1::CommandResult| result.notes.iter().any(|note| note.code == "LeftAlone");
         let (again, done): (Vec<_>, Vec<_>) =
-            left.into_iter().zip(swept).partition(|(_, result)| left_alone(result) && sweep < SWEEPS);
+            left.into_iter().zip(swept).partition(|(_, result)| left_alone(result) && sweep < PRUNE_ATTEMPTS);
         results.extend(done.into_iter().map(|(_, result)| result));
         if again.is_empty() {
             break;
@@ -137,18 +137,21 @@ pub async fn run(arguments: &ClientArguments, args: ApplyArgs, dry_run: bool) ->
     input.check_settings(&client).await?;
     let mut target = Target::new(client, dry_run).await?;
     let before = Declared::read(&mut target).await?;
-    if let Some(mode) = &before.follows {
-        output::remark(format_args!(
+    if let Some(mode) = &before.kubernetes_mode {
+        output::eprint_line(format_args!(
             "warning: the controller watches the Kubernetes API (mode {mode}); kubectl will not show these objects: \
              use kubectl apply instead"
         ));
     }
-    input.adapt_to_ledger(&source, before.gone(&source, &Plan::default()).into_iter().map(|(id, _)| id).collect())?;
+    input.adapt_to_ledger(
+        &source,
+        before.objects_to_prune(&source, &Plan::default()).into_iter().map(|(id, _)| id).collect(),
+    )?;
     let plan = &input.plan;
     let actions: Vec<Action> = plan.commands.iter().map(|command| command.action.clone()).collect();
     let mut results = target.declare(&source, &actions).await?;
     if args.prune {
         results.extend(prune(&mut target, &source, plan, &before).await?);
     }
-    target.print(arguments.output, &results, |result| input.refusal(result))
+    target.print_outcome(arguments.output, &results, |result| input.format_rejection(result))
 }

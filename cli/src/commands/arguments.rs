@@ -21,9 +21,9 @@ use crate::plugin::is_plugin;
 pub const DEFAULT_ENDPOINTS: [&str; 3] = ["127.0.0.1:7601", "127.0.0.1:7602", "127.0.0.1:7603"];
 
 /// The endpoints variable. `--kubernetes` overrides it, so clap must not treat it as `--endpoints`.
-const ENDPOINTS: &str = "HOLDFAST_ENDPOINTS";
+const ENDPOINTS_VARIABLE: &str = "HOLDFAST_ENDPOINTS";
 /// The StatefulSet that `deploy` installs.
-const GROUP: &str = "holdfast/holdfast";
+const DEFAULT_STATEFUL_SET: &str = "holdfast/holdfast";
 
 /// The flags that all client subcommands share.
 #[derive(Args, Clone, Debug)]
@@ -34,7 +34,7 @@ pub struct ClientArguments {
     #[arg(conflicts_with = "kubernetes")]
     endpoints: Option<Vec<EndpointUrl>>,
     /// Timeout of each call, including any wait for a leader election, such as 500ms, 10s or 1m30s
-    #[arg(long, env = "HOLDFAST_TIMEOUT", default_value = "30s", value_parser = span, global = true)]
+    #[arg(long, env = "HOLDFAST_TIMEOUT", default_value = "30s", value_parser = parse_positive_duration, global = true)]
     #[arg(help_heading = "Client", value_name = "DURATION", aliases = ["command-timeout", "request-timeout"])]
     pub timeout: Duration,
     /// CA bundle that verifies the replicas. Without it, the connection is plaintext
@@ -59,7 +59,7 @@ pub struct ClientArguments {
     pub output: Format,
     /// Connect to this controller StatefulSet by port-forwarding through the API server [default: holdfast/holdfast]
     #[arg(long, global = true, help_heading = "Kubernetes", value_name = "NAMESPACE/NAME")]
-    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = GROUP)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = DEFAULT_STATEFUL_SET)]
     kubernetes: Option<Namespaced>,
     #[command(flatten)]
     kubeconfig: Kubeconfig,
@@ -84,15 +84,15 @@ pub struct Group {
 impl Group {
     /// A client of all replicas.
     pub fn client(&self) -> Result<Client, ClientError> {
-        self.client_of(&self.endpoints)
+        self.client_for(&self.endpoints)
     }
 
     /// A separate client for each endpoint.
-    pub fn each(&self) -> Result<Vec<(String, Client)>, ClientError> {
-        self.endpoints.iter().map(|endpoint| Ok((endpoint.clone(), self.client_of([endpoint])?))).collect()
+    pub fn client_per_endpoint(&self) -> Result<Vec<(String, Client)>, ClientError> {
+        self.endpoints.iter().map(|endpoint| Ok((endpoint.clone(), self.client_for([endpoint])?))).collect()
     }
 
-    fn client_of<E: AsRef<str>>(&self, endpoints: impl IntoIterator<Item = E>) -> Result<Client, ClientError> {
+    fn client_for<E: AsRef<str>>(&self, endpoints: impl IntoIterator<Item = E>) -> Result<Client, ClientError> {
         Ok(Client::with_access(endpoints, &self.access)?.with_timeout(self.timeout))
     }
 }
@@ -100,24 +100,24 @@ impl Group {
 impl ClientArguments {
     /// A client of all replicas. It fails if they are not of one Raft cluster.
     pub async fn client(&self) -> Result<Client, Failure> {
-        Ok(self.group().await?.client()?.surveyed().await?)
+        Ok(self.resolve_replicas().await?.client()?.verify_single_cluster().await?)
     }
 
     /// Resolves the replicas' endpoints and credentials.
-    pub async fn group(&self) -> Result<Group, Failure> {
+    pub async fn resolve_replicas(&self) -> Result<Group, Failure> {
         // As a kubectl plugin, use kubectl's cluster.
-        let implied = || is_plugin().then(|| GROUP.parse().expect("it has a name"));
+        let implied = || is_plugin().then(|| DEFAULT_STATEFUL_SET.parse().expect("it has a name"));
         let in_kubernetes = self.kubernetes.clone().or_else(|| implied().filter(|_| self.endpoints.is_none()));
         let (endpoints, access) = match in_kubernetes {
             Some(group) => {
-                let found = tokio::time::timeout(self.timeout, self.over_kubernetes(&group)).await;
-                found.map_err(|_| port_forward::silent(self.timeout))??
+                let found = tokio::time::timeout(self.timeout, self.resolve_via_kubernetes(&group)).await;
+                found.map_err(|_| port_forward::timeout_error(self.timeout))??
             }
             None if self.kubeconfig.is_given() || self.secret.is_some() || self.service_account.is_some() => {
                 let options = "--kubeconfig, --context, --secret and --service-account";
                 return Err(Failure::Usage(format!("{options} require --kubernetes")));
             }
-            None => (self.endpoints()?, self.access()?),
+            None => (self.endpoints()?, self.load_credentials()?),
         };
         Ok(Group { endpoints, access, timeout: self.timeout })
     }
@@ -125,10 +125,10 @@ impl ClientArguments {
     fn endpoints(&self) -> Result<Vec<String>, Failure> {
         let text = |url: &EndpointUrl| url.as_ref().to_owned();
         let read = |item: &str| {
-            let refused = |allowed| Failure::Usage(format!("{ENDPOINTS}: {item:?} is not allowed: {allowed}"));
+            let refused = |allowed| Failure::Usage(format!("{ENDPOINTS_VARIABLE}: {item:?} is not allowed: {allowed}"));
             item.parse().map(|url| text(&url)).map_err(refused)
         };
-        match (&self.endpoints, std::env::var_os(ENDPOINTS)) {
+        match (&self.endpoints, std::env::var_os(ENDPOINTS_VARIABLE)) {
             (Some(given), _) => Ok(given.iter().map(text).collect()),
             (None, Some(list)) => list.to_string_lossy().split(',').map(read).collect(),
             (None, None) => Ok(DEFAULT_ENDPOINTS.map(str::to_owned).to_vec()),
@@ -136,27 +136,27 @@ impl ClientArguments {
     }
 
     /// The replicas of a StatefulSet. Certificate and token files override the credentials stored in the cluster.
-    async fn over_kubernetes(&self, group: &Namespaced) -> Result<(Vec<String>, Access), Failure> {
-        let client = self.kubeconfig.patient_client().await?;
+    async fn resolve_via_kubernetes(&self, group: &Namespaced) -> Result<(Vec<String>, Access), Failure> {
+        let client = self.kubeconfig.retrying_client().await?;
         let namespace = &group.namespace;
-        let endpoints = port_forward::endpoints(&client, group).await?;
-        let mut access = self.access()?;
+        let endpoints = port_forward::fetch_endpoints(&client, group).await?;
+        let mut access = self.load_credentials()?;
         if access.credentials.is_none() || self.secret.is_some() {
             let credentials = match &self.service_account {
-                Some(_) => port_forward::public_authorities(&client, namespace).await?,
-                None => port_forward::certificate(&client, namespace, self.secret.as_deref()).await?,
+                Some(_) => port_forward::fetch_ca_bundle(&client, namespace).await?,
+                None => port_forward::fetch_client_certificate(&client, namespace, self.secret.as_deref()).await?,
             };
             access.credentials = Some(Arc::new(credentials));
         }
         if let Some(account) = &self.service_account {
-            access.token = Some(port_forward::token(&client, account).await?);
+            access.token = Some(port_forward::request_token(&client, account).await?);
         }
-        access.connect = port_forward::through(client, namespace.clone());
-        access.connect_timeout = Some(port_forward::CONNECT);
+        access.connect = port_forward::connector(client, namespace.clone());
+        access.connect_timeout = Some(port_forward::CONNECT_TIMEOUT);
         Ok((endpoints, access))
     }
 
-    fn access(&self) -> Result<Access, Failure> {
+    fn load_credentials(&self) -> Result<Access, Failure> {
         let own = self.client_certificate.clone().zip(self.client_key.clone());
         let own = own.map(|(certificate, key)| KeyPairFiles { certificate, key });
         let files = self.certificate_authority.clone().map(|authorities| CredentialFiles { authorities, own });
@@ -174,7 +174,7 @@ impl ClientArguments {
         Ok(Access { credentials: credentials.map(Arc::new), token, ..Access::default() })
     }
 
-    pub fn for_people(&self) -> bool {
+    pub fn is_table_output(&self) -> bool {
         self.output == Format::Table
     }
 }
@@ -184,41 +184,41 @@ impl ClientArguments {
 #[error("expected {}, above 0s", duration::ALLOWED)]
 pub struct BadDuration;
 
-pub fn span(text: &str) -> Result<Duration, BadDuration> {
+pub fn parse_positive_duration(text: &str) -> Result<Duration, BadDuration> {
     let millis = duration::parse(text).filter(|millis| *millis > 0);
     millis.map(Duration::from_millis).ok_or(BadDuration)
 }
 
 /// The consistency of a read.
 #[derive(Args, Clone, Copy, Debug, Default)]
-pub struct Reading {
+pub struct ReadOptions {
     /// Read from the replica's local state, without a quorum, and report how stale it may be. By default, reads are
     /// linearizable
     #[arg(long)]
     pub stale: bool,
 }
 
-impl Reading {
-    pub fn read(self) -> v1::Read {
+impl ReadOptions {
+    pub fn to_message(self) -> v1::Read {
         v1::Read { stale: self.stale, ..v1::Read::default() }
     }
 
     /// Prints the staleness bound of a stale read.
-    pub fn remark(self, header: &v1::Header) {
+    pub fn print_staleness(self, header: &v1::Header) {
         if self.stale {
             let age = header.stale_by_ms.map_or("an unknown time".to_owned(), |age| format!("at most {age} ms"));
-            output::remark(format_args!("served by {}, stale by {age}", header.served_by));
+            output::eprint_line(format_args!("served by {}, stale by {age}", header.served_by));
         }
     }
 
     /// Reads a list page by page. The header is that of the first page, so that a watch from its revision on misses
     /// nothing.
-    pub async fn pages<T>(
+    pub async fn fetch_all_pages<T>(
         self,
         mut page: impl AsyncFnMut(Option<v1::Read>) -> Result<(Option<v1::Header>, Vec<T>, String), ClientError>,
     ) -> Result<(v1::Header, Vec<T>), ClientError> {
         let (mut first, mut all) = (None, Vec::new());
-        let mut read = self.read();
+        let mut read = self.to_message();
         loop {
             let (header, items, next) = page(Some(read.clone())).await?;
             first = first.or(header);
@@ -237,7 +237,7 @@ mod tests {
 
     #[test]
     fn a_duration_is_positive() {
-        assert_eq!(span("500ms"), Ok(Duration::from_millis(500)));
-        assert!(span("0s").is_err() && span("5").is_err());
+        assert_eq!(parse_positive_duration("500ms"), Ok(Duration::from_millis(500)));
+        assert!(parse_positive_duration("0s").is_err() && parse_positive_duration("5").is_err());
     }
 }

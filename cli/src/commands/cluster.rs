@@ -14,11 +14,11 @@ use super::arguments::ClientArguments;
 use super::kubernetes;
 use super::output::{self, Json};
 use super::overview;
-use super::responses::Answers;
+use super::responses::Responses;
 use super::table::Table;
-use crate::failure::{Failure, lines};
+use crate::failure::{Failure, join_escaped_lines};
 
-const BETWEEN_QUESTIONS: Duration = Duration::from_millis(50);
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long `status` waits for the other endpoints once one has answered. A hanging endpoint costs this much.
 const STATUS_GRACE: Duration = Duration::from_secs(3);
 
@@ -93,7 +93,7 @@ pub enum LeaderVerb {
     },
 }
 
-const STATUS: [&str; 11] =
+const STATUS_HEADERS: [&str; 11] =
     ["REPLICA", "ENDPOINT", "ROLE", "TERM", "APPLIED", "LAG", "SNAPSHOT", "REVISION", "DIGEST", "FREE DISK", "RULES"];
 
 /// See `holdfast status --help`.
@@ -105,20 +105,22 @@ pub struct StatusArgs {
 }
 
 /// Runs `status`.
-pub async fn status(arguments: &ClientArguments, args: StatusArgs) -> Result<(), Failure> {
-    let answers =
-        Answers::within(STATUS_GRACE, arguments, async |client| client.status(v1::StatusRequest {}).await).await?;
+pub async fn run_status(arguments: &ClientArguments, args: StatusArgs) -> Result<(), Failure> {
+    let answers = Responses::query_all_with_grace(STATUS_GRACE, arguments, async |client| {
+        client.status(v1::StatusRequest {}).await
+    })
+    .await?;
     let mut clusters: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (endpoint, it) in answers.answered.iter().filter(|(_, it)| !it.cluster_id.is_empty() && !it.members.is_empty())
     {
         clusters.entry(it.cluster_id.clone()).or_default().push(endpoint.clone());
     }
-    if arguments.for_people() && clusters.len() < 2 {
+    if arguments.is_table_output() && clusters.len() < 2 {
         let group = answers.answered.iter().map(|(_, it)| &it.cluster_id).find(|id| !id.is_empty());
-        output::say_line(format_args!("cluster {}", group.map_or("not formed yet", String::as_str)))?;
+        output::print_line(format_args!("cluster {}", group.map_or("not formed yet", String::as_str)))?;
     }
     let committed = answers.answered.iter().map(|(_, it)| it.committed_index).max().unwrap_or_default();
-    answers.print(arguments, &STATUS, |endpoint, it| {
+    answers.print(arguments, &STATUS_HEADERS, |endpoint, it| {
         let rules = it.rules.clone().unwrap_or_default();
         vec![
             it.name.clone(),
@@ -137,30 +139,33 @@ pub async fn status(arguments: &ClientArguments, args: StatusArgs) -> Result<(),
     if clusters.len() > 1 {
         return Err(ClientError::SeveralClusters { clusters: clusters.into_iter().collect() }.into());
     }
-    if arguments.for_people() {
+    if arguments.is_table_output() {
         print_versions(answers.answered.iter().map(|(_, it)| it))?;
     }
     let expiry = answers.answered.iter().filter_map(|(_, it)| Some((it.certificate_expires.as_ref()?, &it.name)));
-    if let Some((at, name)) = expiry.min().filter(|_| arguments.for_people()) {
-        output::say_line(format_args!("earliest certificate expiry: {at} (replica {name})"))?;
+    if let Some((at, name)) = expiry.min().filter(|_| arguments.is_table_output()) {
+        output::print_line(format_args!("earliest certificate expiry: {at} (replica {name})"))?;
     }
     let newest = answers.answered.iter().map(|(_, it)| it).max_by_key(|it| it.applied_index);
-    if let Some(it) = newest.filter(|_| arguments.for_people()) {
-        output::say(lines(&overview::lines(it)))?;
+    if let Some(it) = newest.filter(|_| arguments.is_table_output()) {
+        output::print_lines(join_escaped_lines(&overview::summary_lines(it)))?;
     }
-    if let Some(it) = newest.filter(|it| it.lost_pod_addresses > 0 && arguments.for_people()) {
+    if let Some(it) = newest.filter(|it| it.lost_pod_addresses > 0 && arguments.is_table_output()) {
         let addresses = counted(it.lost_pod_addresses, "address is", "addresses are");
-        output::say_line(format_args!("{addresses} kept for Pods that were deleted but may still be running"))?;
+        output::print_line(format_args!("{addresses} kept for Pods that were deleted but may still be running"))?;
     }
-    for (_, it) in answers.answered.iter().filter(|_| arguments.for_people()) {
+    for (_, it) in answers.answered.iter().filter(|_| arguments.is_table_output()) {
         for held_back in it.rules.iter().flat_map(|rules| &rules.held_back) {
-            output::say_line(format_args!("cluster version upgrade is blocked: {held_back}"))?;
+            output::print_line(format_args!("cluster version upgrade is blocked: {held_back}"))?;
         }
         if let Some(bridge) = &it.kubernetes {
-            kubernetes::print(&if args.all { bridge.clone() } else { kubernetes::shortened(bridge) }, &it.name)?;
+            kubernetes::print_bridge_status(
+                &if args.all { bridge.clone() } else { kubernetes::truncate_lists(bridge) },
+                &it.name,
+            )?;
         }
         for warning in &it.warnings {
-            output::say_line(format_args!("warning from {}: {warning}", it.name))?;
+            output::print_line(format_args!("warning from {}: {warning}", it.name))?;
         }
     }
     Ok(())
@@ -173,11 +178,13 @@ fn print_versions<'a>(replicas: impl Iterator<Item = &'a v1::StatusResponse>) ->
         let commit = if it.commit.is_empty() { "unknown" } else { &it.commit };
         builds.entry(format!("{} (commit {commit})", it.version)).or_default().push(&it.name);
     }
-    builds.iter().try_for_each(|(build, names)| output::say_line(format_args!("version {build}: {}", names.join(", "))))
+    builds
+        .iter()
+        .try_for_each(|(build, names)| output::print_line(format_args!("version {build}: {}", names.join(", "))))
 }
 
 /// Runs `member`.
-pub async fn member(arguments: &ClientArguments, verb: MemberVerb) -> Result<(), Failure> {
+pub async fn run_member(arguments: &ClientArguments, verb: MemberVerb) -> Result<(), Failure> {
     let client = arguments.client().await?;
     let with_headers = !matches!(verb, MemberVerb::List { no_headers: true });
     let members = match verb {
@@ -194,34 +201,34 @@ pub async fn member(arguments: &ClientArguments, verb: MemberVerb) -> Result<(),
             client.member_replace(v1::MemberReplaceRequest { name, address }).await?
         }
     };
-    if !arguments.for_people() {
-        return output::value(arguments.output, &Json::of(&members));
+    if !arguments.is_table_output() {
+        return output::print_value(arguments.output, &Json::from_message(&members));
     }
-    members.warnings.iter().for_each(|warning| output::remark(format_args!("warning: {warning}")));
+    members.warnings.iter().for_each(|warning| output::eprint_line(format_args!("warning: {warning}")));
     let mut table = Table::new(&["MEMBER", "ADDRESS", "ID", "VOTER", "LEADER", "MATCHED"]);
     for member in members.items {
         let yes = |yes: bool| if yes { "yes" } else { "no" }.to_owned();
         let matched = member.matched_index.map(|index| index.to_string()).unwrap_or_default();
         table.push(vec![member.name, member.address, member.id, yes(member.voter), yes(member.leader), matched]);
     }
-    output::say(table.text(&table.widths(&[]), with_headers))
+    output::print_lines(table.render(&table.column_widths(&[]), with_headers))
 }
 
 /// Runs `leader`.
-pub async fn leader(arguments: &ClientArguments, verb: LeaderVerb) -> Result<(), Failure> {
+pub async fn run_leader(arguments: &ClientArguments, verb: LeaderVerb) -> Result<(), Failure> {
     let client = arguments.client().await?;
     let answer = match verb {
-        LeaderVerb::Show => v1::LeaderTransferResponse { leader: elected(arguments, &client).await? },
+        LeaderVerb::Show => v1::LeaderTransferResponse { leader: await_leader(arguments, &client).await? },
         LeaderVerb::Transfer { to } => client.leader_transfer(v1::LeaderTransferRequest { to }).await?,
     };
-    if arguments.for_people() {
-        output::say_line(answer.leader)
+    if arguments.is_table_output() {
+        output::print_line(answer.leader)
     } else {
-        output::value(arguments.output, &Json::of(&answer))
+        output::print_value(arguments.output, &Json::from_message(&answer))
     }
 }
 
-async fn elected(arguments: &ClientArguments, client: &Client) -> Result<String, Failure> {
+async fn await_leader(arguments: &ClientArguments, client: &Client) -> Result<String, Failure> {
     let deadline = Instant::now() + arguments.timeout;
     loop {
         let members = client.member_list(v1::MemberListRequest {}).await?.items;
@@ -232,13 +239,13 @@ async fn elected(arguments: &ClientArguments, client: &Client) -> Result<String,
             let waited = arguments.timeout.as_secs_f64();
             return Err(Failure::Refused(format!("no leader was elected within {waited} s")));
         }
-        tokio::time::sleep(BETWEEN_QUESTIONS).await;
+        tokio::time::sleep(LEADER_POLL_INTERVAL).await;
     }
 }
 
 /// The findings of a replica. Digests that differ, from its own rows or from another replica at the same index, are
 /// findings, too.
-fn wrong<'a>(it: &v1::CheckResponse, all: impl IntoIterator<Item = &'a v1::CheckResponse>) -> Vec<String> {
+fn collect_findings<'a>(it: &v1::CheckResponse, all: impl IntoIterator<Item = &'a v1::CheckResponse>) -> Vec<String> {
     let mut wrong = it.findings.clone();
     if it.digest != it.recomputed_digest {
         wrong.push(format!("stored digest {} differs from recomputed digest {}", it.digest, it.recomputed_digest));
@@ -249,22 +256,22 @@ fn wrong<'a>(it: &v1::CheckResponse, all: impl IntoIterator<Item = &'a v1::Check
 }
 
 /// Runs `check`.
-pub async fn check(arguments: &ClientArguments) -> Result<(), Failure> {
+pub async fn run_check(arguments: &ClientArguments) -> Result<(), Failure> {
     let client = arguments.client().await?;
-    let mut answers = Answers::of(arguments, async |client| client.check(v1::CheckRequest {}).await).await?;
+    let mut answers = Responses::query_all(arguments, async |client| client.check(v1::CheckRequest {}).await).await?;
     let compared = client.compare(v1::CompareRequest {}).await;
-    answers.group = compared.as_ref().ok().map(Json::of);
+    answers.group = compared.as_ref().ok().map(Json::from_message);
     let all = || answers.answered.iter().map(|(_, it)| it);
     answers.print(arguments, &["REPLICA", "ENDPOINT", "INDEX", "REVISION", "DIGEST", "FINDINGS"], |endpoint, it| {
-        let (index, revision, findings) = (it.index, it.revision, wrong(it, all()).len());
+        let (index, revision, findings) = (it.index, it.revision, collect_findings(it, all()).len());
         let numbers = [index.to_string(), revision.to_string(), it.digest.clone(), findings.to_string()];
         [vec![it.name.clone(), endpoint.to_owned()], numbers.to_vec()].concat()
     })?;
-    let mut wrong: Vec<String> = all().flat_map(|it| wrong(it, all())).collect();
+    let mut wrong: Vec<String> = all().flat_map(|it| collect_findings(it, all())).collect();
     match compared {
         Ok(v1::CompareResponse { index, alike, differing, unknown, learners }) => {
-            if arguments.for_people() {
-                output::say_line(format_args!(
+            if arguments.is_table_output() {
+                output::print_line(format_args!(
                     "members with identical rows at log index {index}: {}",
                     alike.join(", ")
                 ))?;
@@ -273,14 +280,14 @@ pub async fn check(arguments: &ClientArguments) -> Result<(), Failure> {
                 let line = format!("{name} was not compared: {why}");
                 if !learners.contains(&name) {
                     wrong.push(line);
-                } else if arguments.for_people() {
-                    output::remark(line);
+                } else if arguments.is_table_output() {
+                    output::eprint_line(line);
                 }
             }
             wrong.extend(differing.iter().map(|(name, how)| format!("{name}: {how}")));
         }
         Err(error @ ClientError::Other { code: Code::PermissionDenied, .. }) => {
-            output::remark(format_args!("each endpoint checked itself, but the rows were not compared: {error}"));
+            output::eprint_line(format_args!("each endpoint checked itself, but the rows were not compared: {error}"));
         }
         Err(error) => wrong.push(format!("the members were not compared: {error}")),
     }
@@ -302,7 +309,7 @@ mod tests {
             findings: Vec::new(),
         };
         let all = [check("a", 5, "x"), check("b", 6, "y"), check("c", 5, "z")];
-        assert_eq!(wrong(&all[0], &all), ["a: its digest differs from that of c at index 5"]);
-        assert!(wrong(&all[1], &all).is_empty());
+        assert_eq!(collect_findings(&all[0], &all), ["a: its digest differs from that of c at index 5"]);
+        assert!(collect_findings(&all[1], &all).is_empty());
     }
 }

@@ -9,7 +9,7 @@ use kube::api::{Patch, PatchParams};
 use kube::{Api, ResourceExt};
 use serde_json::Value;
 
-use super::output::{say, say_line};
+use super::output::{print_line, print_lines};
 use crate::failure::Failure;
 
 /// See `holdfast crds --help`.
@@ -28,15 +28,15 @@ pub struct CrdsArgs {
 /// Runs the subcommand.
 pub async fn run(CrdsArgs { group, upgrade, kubeconfig }: CrdsArgs) -> Result<(), Failure> {
     if !upgrade {
-        return say(crds::yaml(group.as_deref())?.trim_end());
+        return print_lines(crds::yaml(group.as_deref())?.trim_end());
     }
-    let api = Api::all(kubeconfig.patient_client().await?);
+    let api = Api::all(kubeconfig.retrying_client().await?);
     let is_selected = |crd: &Value| group.as_deref().is_none_or(|group| crd["spec"]["group"] == group);
     for crd in crds::all_definitions().into_iter().filter(is_selected) {
         let name = crd["metadata"]["name"].as_str().expect("a CRD has a name").to_owned();
         let outcome = upgrade_crd(&api, &name, crd).await;
         let outcome = outcome.map_err(|error| Failure::Refused(format!("CRD {name}: {}", cause(&error))))?;
-        say_line(format_args!("{name}: {outcome}"))?;
+        print_line(format_args!("{name}: {outcome}"))?;
     }
     Ok(())
 }

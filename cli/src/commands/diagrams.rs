@@ -9,17 +9,17 @@ use holdfast_statemachine::{Range, address};
 use super::table::Table;
 
 /// The cells per line of a pool map.
-const LINE: u128 = 64;
+const CELLS_PER_LINE: u128 = 64;
 /// The approximate maximum of cells in a map. Each range begins a new line.
-const CELLS: u128 = 16 * LINE;
+const CELLS_MAX: u128 = 16 * CELLS_PER_LINE;
 /// The length of the longest bar.
-const BAR: u32 = 40;
+const BAR_WIDTH: u32 = 40;
 
 /// Draws a map of a pool's held addresses. `held` is in ascending order.
-pub fn pool_map(pool: &v1::Pool, held: &[IpAddr]) -> String {
-    let ranges: Vec<Range> = pool.ranges.iter().filter_map(|text| range(text)).collect();
-    let withheld: Vec<Range> = pool.withheld.iter().filter_map(|text| range(text)).collect();
-    let scale = count_addresses(&pool.ranges).div_ceil(CELLS).next_power_of_two();
+pub fn draw_pool_map(pool: &v1::Pool, held: &[IpAddr]) -> String {
+    let ranges: Vec<Range> = pool.ranges.iter().filter_map(|text| parse_range(text)).collect();
+    let withheld: Vec<Range> = pool.withheld.iter().filter_map(|text| parse_range(text)).collect();
+    let scale = count_addresses(&pool.ranges).div_ceil(CELLS_MAX).next_power_of_two();
     let mut legend = match scale {
         1 => "█ held  · not held".to_owned(),
         _ => format!("held, per {scale} addresses:  █ all  ▓ half or more  ░ some  · none"),
@@ -28,42 +28,42 @@ pub fn pool_map(pool: &v1::Pool, held: &[IpAddr]) -> String {
         legend.push_str("  × withheld");
     }
     let mut table = Table::new(&["FROM", &legend]);
-    for line in ranges.into_iter().flat_map(|range| pieces(range, scale * LINE)) {
-        let cells = pieces(line, scale).map(|piece| cell(piece, held, &withheld));
+    for line in ranges.into_iter().flat_map(|range| split_range(range, scale * CELLS_PER_LINE)) {
+        let cells = split_range(line, scale).map(|piece| cell_symbol(piece, held, &withheld));
         table.push(vec![line.first().to_string(), cells.collect()]);
     }
     let v1::Pool { kind, name, used, kept, cooling, .. } = pool;
     format!(
         "{kind} {name}: {}, {used} used, {kept} kept, {cooling} cooling\n{table}",
-        counted(size(pool), "address", "addresses")
+        counted(exact_pool_size(pool), "address", "addresses")
     )
 }
 
 /// A pool's `total`, without the cap that the message has.
-pub fn size(pool: &v1::Pool) -> u128 {
+pub fn exact_pool_size(pool: &v1::Pool) -> u128 {
     count_addresses(&pool.ranges) - count_addresses(&pool.withheld)
 }
 
 fn count_addresses(ranges: &[String]) -> u128 {
-    ranges.iter().filter_map(|text| range(text)).fold(0, |sum, range| sum.saturating_add(range.len()))
+    ranges.iter().filter_map(|text| parse_range(text)).fold(0, |sum, range| sum.saturating_add(range.len()))
 }
 
 /// Reads what [`Range::brief`] writes.
-fn range(text: &str) -> Option<Range> {
+fn parse_range(text: &str) -> Option<Range> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     let head = if last.contains(['.', ':']) { "" } else { &first[..=first.rfind(['.', ':'])?] };
     Range::new(first.parse().ok()?, format!("{head}{last}").parse().ok()?)
 }
 
 /// Splits a range into pieces of `size` addresses. The last may be shorter.
-fn pieces(range: Range, size: u128) -> impl Iterator<Item = Range> {
+fn split_range(range: Range, size: u128) -> impl Iterator<Item = Range> {
     (0..range.len().div_ceil(size)).filter_map(move |number| {
         let first = address::offset(range.first(), number * size)?;
         Range::new(first, address::offset(first, size - 1).map_or(range.last(), |last| last.min(range.last())))
     })
 }
 
-fn cell(piece: Range, held: &[IpAddr], withheld: &[Range]) -> char {
+fn cell_symbol(piece: Range, held: &[IpAddr], withheld: &[Range]) -> char {
     let count = held.partition_point(|it| *it <= piece.last()) - held.partition_point(|it| *it < piece.first());
     let usable = piece.len() - withheld.iter().filter_map(|it| it.intersection(piece)).map(Range::len).sum::<u128>();
     match count as u128 {
@@ -76,9 +76,9 @@ fn cell(piece: Range, held: &[IpAddr], withheld: &[Range]) -> char {
 }
 
 /// A bar for each Node: the egress IPs that it hosts, and as much of its spare capacity as fits.
-pub fn node_load(nodes: &[v1::Node]) -> Table {
-    let most = nodes.iter().map(|node| node.carried).fold(BAR, u32::max);
-    let cells = |addresses: u32| (addresses.min(most) * BAR).div_ceil(most) as usize;
+pub fn draw_node_load(nodes: &[v1::Node]) -> Table {
+    let most = nodes.iter().map(|node| node.carried).fold(BAR_WIDTH, u32::max);
+    let cells = |addresses: u32| (addresses.min(most) * BAR_WIDTH).div_ceil(most) as usize;
     let mut table = Table::new(&["NODE", "STATE", "EGRESS-IPS", "█ assigned  · spare capacity"]);
     for v1::Node { name, state, carried, capacity, .. } in nodes {
         let bar = "█".repeat(cells(*carried)) + &"·".repeat(cells(*capacity).saturating_sub(cells(*carried)));
@@ -94,7 +94,7 @@ mod tests {
     fn map(ranges: &[&str], held: &[&str]) -> Vec<String> {
         let pool = v1::Pool { ranges: ranges.iter().map(ToString::to_string).collect(), ..v1::Pool::default() };
         let held: Vec<IpAddr> = held.iter().map(|it| it.parse().expect("an address")).collect();
-        pool_map(&pool, &held).lines().skip(2).map(str::to_owned).collect()
+        draw_pool_map(&pool, &held).lines().skip(2).map(str::to_owned).collect()
     }
 
     #[test]
@@ -115,7 +115,7 @@ mod tests {
     #[test]
     fn bars_are_scaled_to_the_node_with_the_most_egress_ips() {
         let node = |carried, capacity| v1::Node { carried, capacity, ..v1::Node::default() };
-        let text = node_load(&[node(80, 255), node(1, 6)]).to_string();
+        let text = draw_node_load(&[node(80, 255), node(1, 6)]).to_string();
         let bars: Vec<_> = text.lines().skip(1).filter_map(|line| line.rsplit(' ').next()).collect();
         assert_eq!(bars, ["█".repeat(40).as_str(), "█··"]);
     }

@@ -7,11 +7,11 @@ use clap::Subcommand;
 use holdfast_api::{Client, v1};
 use serde_json::json;
 
-use super::arguments::{ClientArguments, Reading};
+use super::arguments::{ClientArguments, ReadOptions};
 use super::filters;
 use super::gateway::{self, Describable, UNKNOWN};
 use super::list_view::{Fetched, ListOptions, ListView};
-use super::names::{object_name, reference};
+use super::names::{parse_object_name, reference};
 use super::output::{Json, ToJson};
 use crate::failure::Failure;
 
@@ -47,10 +47,10 @@ With the Egress gateway:
     /// Show one Egress
     Get {
         /// The Egress
-        #[arg(value_parser = object_name)]
+        #[arg(value_parser = parse_object_name)]
         name: String,
         #[command(flatten)]
-        reading: Reading,
+        reading: ReadOptions,
     },
 }
 
@@ -61,7 +61,7 @@ impl ListView for v1::Egress {
         self.name.clone()
     }
 
-    fn lines(&self) -> Vec<Vec<String>> {
+    fn rows(&self) -> Vec<Vec<String>> {
         let line = |it: &v1::EgressAddress| {
             let [address, node, pool] = [&it.address, &it.node, &it.pool].map(|cell| cell.clone().unwrap_or_default());
             vec![self.name.clone(), address, node, pool, it.state.clone(), it.why.clone()]
@@ -81,7 +81,7 @@ pub struct RealisedEgress {
 impl Describable for v1::Egress {
     type Described = RealisedEgress;
 
-    fn join(items: Vec<Self>, description: v1::DescribeResponse) -> Vec<RealisedEgress> {
+    fn join_live_state(items: Vec<Self>, description: v1::DescribeResponse) -> Vec<RealisedEgress> {
         let mut all: HashMap<(String, String), v1::RealisedAddress> =
             description.addresses.into_iter().map(|it| ((it.egress.clone(), it.address.clone()), it)).collect();
         let counts = description.selected_pods;
@@ -97,10 +97,10 @@ impl Describable for v1::Egress {
 
 impl ToJson for RealisedEgress {
     fn to_json(&self) -> Json {
-        let mut value = json!(Json::of(&self.egress));
+        let mut value = json!(Json::from_message(&self.egress));
         for (position, realised) in self.realised.iter().enumerate() {
             if let Some(realised) = realised {
-                value["addresses"][position]["realised"] = json!(Json::of(realised));
+                value["addresses"][position]["realised"] = json!(Json::from_message(realised));
             }
         }
         if let Some(count) = self.selected_pods {
@@ -113,15 +113,15 @@ impl ToJson for RealisedEgress {
 impl ListView for RealisedEgress {
     const HEADERS: &'static [&'static str] =
         &["EGRESS", "IP", "DECIDED", "POOL", "STATE", "REALISED", "SINCE", "PACKETS", "WHY", "PODS"];
-    const METER: Option<&'static str> = Some("PACKETS");
+    const VOLATILE_COLUMN: Option<&'static str> = Some("PACKETS");
     const REFRESH: Option<Duration> = Some(gateway::REFRESH);
 
     fn id(&self) -> String {
         self.egress.id()
     }
 
-    fn lines(&self) -> Vec<Vec<String>> {
-        let mut lines = self.egress.lines();
+    fn rows(&self) -> Vec<Vec<String>> {
+        let mut lines = self.egress.rows();
         let pods = self.selected_pods.map_or_else(|| UNKNOWN.to_owned(), |count| count.to_string());
         for ((line, decided), realised) in lines.iter_mut().zip(&self.egress.addresses).zip(&self.realised) {
             let v1::RealisedAddress { node, since, packets, why_not, warnings, .. } =
@@ -138,12 +138,12 @@ impl ListView for RealisedEgress {
 }
 
 /// Lists the matching Egresses from all pages.
-pub async fn fetch(client: &Client, request: v1::ListEgressesRequest, reading: Reading) -> Fetched<v1::Egress> {
+pub async fn fetch(client: &Client, request: v1::ListEgressesRequest, reading: ReadOptions) -> Fetched<v1::Egress> {
     let page = async |read| {
         let answer = client.list_egresses(v1::ListEgressesRequest { read, ..request.clone() }).await?;
         Ok((answer.header, answer.items, answer.next_page_token))
     };
-    reading.pages(page).await
+    reading.fetch_all_pages(page).await
 }
 
 /// Runs the subcommand.
@@ -153,14 +153,20 @@ pub async fn run(arguments: &ClientArguments, verb: EgressVerb) -> Result<(), Fa
             let of = [reference("Node", &node), reference("ExternalIPPool", &pool)];
             let request = v1::ListEgressesRequest { node, pool, ..v1::ListEgressesRequest::default() };
             let fetch = async |client: &Client| {
-                filters::checked(client, &of, options, fetch(client, request.clone(), options.reading).await).await
+                filters::check_filters_if_empty(
+                    client,
+                    &of,
+                    options,
+                    fetch(client, request.clone(), options.reading).await,
+                )
+                .await
             };
-            gateway::list(arguments, options, fetch).await
+            gateway::print_list(arguments, options, fetch).await
         }
         EgressVerb::Get { name, reading } => {
             let request = v1::ListEgressesRequest { name: name.clone(), ..v1::ListEgressesRequest::default() };
             let fetch = async |client: &Client| fetch(client, request.clone(), reading).await;
-            gateway::get(arguments, reading, ("Egress", &name), fetch).await
+            gateway::print_item(arguments, reading, ("Egress", &name), fetch).await
         }
     }
 }
@@ -190,8 +196,8 @@ mod tests {
         });
         let egress = v1::Egress { name: "web".into(), addresses: decided.into(), ..v1::Egress::default() };
         let description = v1::DescribeResponse { addresses: realised.into(), ..v1::DescribeResponse::default() };
-        let shown = v1::Egress::join(vec![egress], description).remove(0);
-        let lines: Vec<String> = shown.lines().iter().map(|line| line[1..9].join("|")).collect();
+        let shown = v1::Egress::join_live_state(vec![egress], description).remove(0);
+        let lines: Vec<String> = shown.rows().iter().map(|line| line[1..9].join("|")).collect();
         let expected =
             ["::1|a|||b|noon|7|", "::2|a||||noon||a host answers", "::3|||||noon||2 NoAgent", "::4|a|||unknown|||"];
         assert_eq!(lines, expected);
@@ -209,8 +215,9 @@ mod tests {
     fn an_address_with_a_node_shows_why_its_traffic_does_not_pass() {
         let (name, address, node, why_not) = ("web".into(), "::1".into(), "a".into(), "the tunnel is down".into());
         let addresses = vec![v1::RealisedAddress { egress: name, address, node, why_not, ..Default::default() }];
-        let shown = v1::Egress::join(vec![egress("web")], v1::DescribeResponse { addresses, ..Default::default() });
-        assert_eq!(shown[0].lines()[0][5..9].join("|"), "a||0|the tunnel is down");
+        let shown =
+            v1::Egress::join_live_state(vec![egress("web")], v1::DescribeResponse { addresses, ..Default::default() });
+        assert_eq!(shown[0].rows()[0][5..9].join("|"), "a||0|the tunnel is down");
     }
 
     #[test]
@@ -218,8 +225,8 @@ mod tests {
         let shown = |name: &str, counts: &[(&str, u32)]| {
             let selected_pods = counts.iter().map(|(name, count)| ((*name).to_owned(), *count)).collect();
             let description = v1::DescribeResponse { selected_pods, ..Default::default() };
-            let shown = v1::Egress::join(vec![egress(name)], description).remove(0);
-            format!("{} {}", shown.lines()[0][9], json!(shown.to_json())["selectedPods"])
+            let shown = v1::Egress::join_live_state(vec![egress(name)], description).remove(0);
+            format!("{} {}", shown.rows()[0][9], json!(shown.to_json())["selectedPods"])
         };
         assert_eq!(RealisedEgress::HEADERS[9], "PODS");
         assert_eq!(shown("web", &[("web", 3)]), "3 3");

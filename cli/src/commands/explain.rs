@@ -6,8 +6,8 @@ use clap::Args;
 use holdfast_api::{Client, ClientError, v1};
 use serde_json::json;
 
-use super::arguments::{ClientArguments, Reading};
-use super::names::{Namespaced, address, object_name, qualified};
+use super::arguments::{ClientArguments, ReadOptions};
+use super::names::{Namespaced, parse_address, parse_object_name, qualify_name};
 use super::output::{self, Items, Json, ToJson};
 use super::table::Table;
 use super::{gateway, list_view, pod_egress};
@@ -37,13 +37,13 @@ pub struct ExplainArgs {
     #[arg(value_name = "NAME", num_args = 1..=2, required = true)]
     what: Vec<String>,
     /// For a Pod: explain its traffic to this destination IP, which may be exempt from SNAT
-    #[arg(long, value_name = "ADDRESS", value_parser = address)]
+    #[arg(long, value_name = "ADDRESS", value_parser = parse_address)]
     to: Option<IpAddr>,
     /// The namespace of a StatefulSet or Pod, if the name has none
-    #[arg(short, long, value_parser = object_name)]
+    #[arg(short, long, value_parser = parse_object_name)]
     namespace: Option<String>,
     #[command(flatten)]
-    reading: Reading,
+    reading: ReadOptions,
 }
 
 /// The ledger's explanation of an object and, for a Pod, the egress gateway's.
@@ -53,19 +53,21 @@ struct Explained {
 }
 
 impl Explained {
-    fn text(&self, to: Option<IpAddr>) -> String {
+    fn render(&self, to: Option<IpAddr>) -> String {
         match &self.egress {
-            Some(egress) => format!("{}\n{}", text(&self.ledger), pod_egress::text(egress, to)),
-            None => text(&self.ledger),
+            Some(egress) => {
+                format!("{}\n{}", format_explanation(&self.ledger), pod_egress::format_pod_egress(egress, to))
+            }
+            None => format_explanation(&self.ledger),
         }
     }
 }
 
 impl ToJson for Explained {
     fn to_json(&self) -> Json {
-        let Some(egress) = &self.egress else { return Json::of(&self.ledger) };
-        let mut value = json!(Json::of(&self.ledger));
-        value["egress"] = json!(Json::of(egress));
+        let Some(egress) = &self.egress else { return Json::from_message(&self.ledger) };
+        let mut value = json!(Json::from_message(&self.ledger));
+        value["egress"] = json!(Json::from_message(egress));
         Json::Joined(value)
     }
 }
@@ -75,30 +77,30 @@ pub async fn fetch(
     client: &Client,
     what: &str,
     kind: &str,
-    reading: Reading,
+    reading: ReadOptions,
 ) -> Result<v1::ExplainResponse, ClientError> {
     let (what, kind) = (what.to_owned(), kind.to_owned());
-    client.explain(v1::ExplainRequest { read: Some(reading.read()), what, kind }).await
+    client.explain(v1::ExplainRequest { read: Some(reading.to_message()), what, kind }).await
 }
 
-pub fn text(it: &v1::Explanation) -> String {
+pub fn format_explanation(it: &v1::Explanation) -> String {
     let mut text = holdfast_api::escape::line(&it.text);
     if !it.nodes.is_empty() {
         let mut table = Table::new(&["  NODE", "ANSWER"]);
         it.nodes.iter().for_each(|it| table.push(vec![format!("  {}", it.node), it.answer.clone()]));
         text = format!("{text}\n{table}");
     } else if !it.pools.is_empty() {
-        text = format!("{text}\n{}", list_view::table(&it.pools));
+        text = format!("{text}\n{}", list_view::build_table(&it.pools));
     }
     if !it.addresses.is_empty() && it.kind != "Address" {
-        text = format!("{text}\n{}", list_view::table(&it.addresses));
+        text = format!("{text}\n{}", list_view::build_table(&it.addresses));
     }
     text
 }
 
 /// Selects the Pod to query the gateway for. The ledger finds a bare name in every Namespace, but the gateway needs
 /// one.
-fn pod_named(what: &str, kind: &str, found: &[v1::Explanation]) -> Option<Namespaced> {
+fn select_pod(what: &str, kind: &str, found: &[v1::Explanation]) -> Option<Namespaced> {
     if !["", POD].contains(&kind) {
         return None;
     }
@@ -110,7 +112,7 @@ fn pod_named(what: &str, kind: &str, found: &[v1::Explanation]) -> Option<Namesp
 }
 
 /// Adds the gateway's answer to the Pod's item. The ledger has none for a Pod whose address is from another IPAM.
-fn join(found: Vec<v1::Explanation>, egress: Option<(Namespaced, v1::PodEgress)>) -> Vec<Explained> {
+fn join_pod_egress(found: Vec<v1::Explanation>, egress: Option<(Namespaced, v1::PodEgress)>) -> Vec<Explained> {
     let mut items: Vec<Explained> = found.into_iter().map(|ledger| Explained { ledger, egress: None }).collect();
     let Some((pod, egress)) = egress else { return items };
     let (name, egress) = (pod.to_string(), Some(egress));
@@ -125,7 +127,7 @@ fn join(found: Vec<v1::Explanation>, egress: Option<(Namespaced, v1::PodEgress)>
 }
 
 /// Adds what the agents have confirmed of an Egress or of one of its IPs. The ledger only knows the assignment.
-fn add_hosting(explanation: &mut v1::Explanation, all: &[v1::RealisedAddress]) {
+fn add_hosting_state(explanation: &mut v1::Explanation, all: &[v1::RealisedAddress]) {
     for it in all.iter().filter(|it| [&it.egress, &it.address].contains(&&explanation.name)) {
         let v1::RealisedAddress { address, node, why_not, warnings, .. } = it;
         let state = match (node.is_empty(), why_not.is_empty()) {
@@ -140,12 +142,12 @@ fn add_hosting(explanation: &mut v1::Explanation, all: &[v1::RealisedAddress]) {
 }
 
 /// Fetches and prints the explanations. `to` is the destination of a Pod's traffic.
-pub async fn print(
+pub async fn fetch_and_print(
     arguments: &ClientArguments,
     what: &str,
     kind: &str,
     to: Option<IpAddr>,
-    reading: Reading,
+    reading: ReadOptions,
 ) -> Result<(), Failure> {
     let client = arguments.client().await?;
     let answer = fetch(&client, what, kind, reading).await;
@@ -155,37 +157,37 @@ pub async fn print(
         Err(_) => return answer.map(drop).map_err(Failure::from),
     };
     let mut egress = None;
-    if let Some(pod) = pod_named(what, kind, found) {
+    if let Some(pod) = select_pod(what, kind, found) {
         let leader = gateway::leader_client(arguments, &client, reading);
         egress = pod_egress::fetch(&leader, &pod, to).await.map(|egress| (pod, egress));
     } else if let Some(to) = to {
-        output::remark(format_args!("--to {to} is ignored: {what:?} does not name one Pod; write NAMESPACE/POD"));
+        output::eprint_line(format_args!("--to {to} is ignored: {what:?} does not name one Pod; write NAMESPACE/POD"));
     }
     let (header, mut found) = match answer {
         Ok(answer) => (answer.header, answer.items),
         // An error has no header, so the smallest read supplies one.
         Err(_) if egress.is_some() => {
-            (client.get_settings(v1::GetSettingsRequest { read: Some(reading.read()) }).await?.header, Vec::new())
+            (client.get_settings(v1::GetSettingsRequest { read: Some(reading.to_message()) }).await?.header, Vec::new())
         }
         Err(not_found) => return Err(not_found.into()),
     };
     let may_be_hosted =
         |it: &v1::Explanation| it.kind == "Egress" || (it.kind == "Address" && it.text.contains("Egress"));
     if found.iter().any(may_be_hosted)
-        && let Some(described) = gateway::describe(arguments, &client, reading).await
+        && let Some(described) = gateway::fetch_live_state(arguments, &client, reading).await
     {
-        found.iter_mut().filter(|it| may_be_hosted(it)).for_each(|it| add_hosting(it, &described.addresses));
+        found.iter_mut().filter(|it| may_be_hosted(it)).for_each(|it| add_hosting_state(it, &described.addresses));
     }
-    let (header, items) = (header.unwrap_or_default(), join(found, egress));
-    reading.remark(&header);
-    if !arguments.for_people() {
-        return output::value(arguments.output, &Items::new(&header, &items));
+    let (header, items) = (header.unwrap_or_default(), join_pod_egress(found, egress));
+    reading.print_staleness(&header);
+    if !arguments.is_table_output() {
+        return output::print_value(arguments.output, &Items::new(&header, &items));
     }
-    output::say(items.iter().map(|item| item.text(to)).collect::<Vec<_>>().join("\n\n"))
+    output::print_lines(items.iter().map(|item| item.render(to)).collect::<Vec<_>>().join("\n\n"))
 }
 
 /// Parses a kind, also in the plural or by kubectl's short name.
-fn kind_of(word: &str) -> Option<&'static str> {
+fn parse_kind(word: &str) -> Option<&'static str> {
     let word = word.to_ascii_lowercase();
     let short = [("ip", "Address"), ("sts", "StatefulSet"), ("po", POD), ("no", "Node"), ("eg", "Egress")];
     let is_named = |known: &str| word.strip_prefix(known).is_some_and(|rest| ["", "s", "es"].contains(&rest));
@@ -197,20 +199,22 @@ pub async fn run(arguments: &ClientArguments, args: ExplainArgs) -> Result<(), F
     let explain = async |word: &str, what: &str| {
         let words = || KINDS.map(|(word, _)| word).join(", ");
         let unknown = || Failure::Usage(format!("{word:?} is not a kind; the kinds are {}", words()));
-        let kind = if word.is_empty() { "" } else { kind_of(word).ok_or_else(unknown)? };
+        let kind = if word.is_empty() { "" } else { parse_kind(word).ok_or_else(unknown)? };
         if let Some(to) = args.to.filter(|_| !["", POD].contains(&kind)) {
             return Err(Failure::Usage(format!("--to {to} is not allowed with the kind {word:?}: only with pod")));
         }
         // As in kubectl, the namespace is ignored for cluster-scoped kinds.
-        let namespace =
-            args.namespace.as_deref().filter(|_| ["", POD, "StatefulSet"].contains(&kind) && address(what).is_err());
-        print(arguments, &qualified(what, namespace)?, kind, args.to, args.reading).await
+        let namespace = args
+            .namespace
+            .as_deref()
+            .filter(|_| ["", POD, "StatefulSet"].contains(&kind) && parse_address(what).is_err());
+        fetch_and_print(arguments, &qualify_name(what, namespace)?, kind, args.to, args.reading).await
     };
     let what = match args.what.as_slice() {
         [word, what] => return explain(word, what).await,
         what => &what[0],
     };
-    let Some((word, name)) = what.split_once('/').filter(|(word, _)| kind_of(word).is_some()) else {
+    let Some((word, name)) = what.split_once('/').filter(|(word, _)| parse_kind(word).is_some()) else {
         return explain("", what).await;
     };
     // A namespace may be named like a kind, so NAMESPACE/NAME is tried before KIND/NAME.
@@ -238,12 +242,12 @@ mod tests {
     fn joined(items: &[(&str, &str)]) -> Vec<Explained> {
         let paths = vec![v1::EgressPath { egress_node: "b".into(), ..Default::default() }];
         let egress = v1::PodEgress { node: "a".into(), paths, ..Default::default() };
-        join(found(items), Some(("shop/web".parse().expect("a name"), egress)))
+        join_pod_egress(found(items), Some(("shop/web".parse().expect("a name"), egress)))
     }
 
     #[test]
     fn the_gateway_is_asked_only_about_one_pod() {
-        let asked = |what, kind, items: &[(&str, &str)]| pod_named(what, kind, &found(items)).map(|it| it.to_string());
+        let asked = |what, kind, items: &[(&str, &str)]| select_pod(what, kind, &found(items)).map(|it| it.to_string());
         assert_eq!(asked("shop/web", "", &[]).as_deref(), Some("shop/web"));
         assert_eq!(asked("shop/web", "", &[("StatefulSet", "shop/web")]).as_deref(), Some("shop/web"));
         assert_eq!(asked("web", POD, &[]).as_deref(), Some("default/web"));
@@ -260,7 +264,7 @@ mod tests {
         assert_eq!((values.len(), values[0].get("egress")), (2, None));
         assert_eq!(values[1]["egress"]["paths"][0]["egressNode"], "b");
         assert_eq!(values[1]["text"], "Pod shop/web holds 10.0.0.2");
-        assert!(items[1].text(None).starts_with("Pod shop/web holds 10.0.0.2\nIt is scheduled to Node a."));
+        assert!(items[1].render(None).starts_with("Pod shop/web holds 10.0.0.2\nIt is scheduled to Node a."));
     }
 
     #[test]

@@ -5,7 +5,7 @@ use holdfast_api::{Client, v1};
 use serde::Serialize;
 use serde_json::Value;
 
-use super::arguments::{ClientArguments, Reading};
+use super::arguments::{ClientArguments, ReadOptions};
 use super::output::{self, Format};
 use crate::failure::Failure;
 
@@ -13,7 +13,7 @@ use crate::failure::Failure;
 #[derive(Args, Clone, Debug)]
 pub struct ExportArgs {
     #[command(flatten)]
-    reading: Reading,
+    reading: ReadOptions,
     /// Dump the ledger's raw rows instead, one JSON value per line
     ///
     /// Use this for bug reports, or with --stale and one endpoint to diff replicas. The format may change between
@@ -31,14 +31,14 @@ pub struct List {
     items: Vec<Value>,
 }
 
-async fn items(client: &Client, reading: Reading, rows: bool) -> Result<Vec<String>, Failure> {
-    let parts = client.export(v1::ExportRequest { read: Some(reading.read()), rows }).await?;
+async fn fetch_items(client: &Client, reading: ReadOptions, rows: bool) -> Result<Vec<String>, Failure> {
+    let parts = client.export(v1::ExportRequest { read: Some(reading.to_message()), rows }).await?;
     Ok(parts.into_iter().flat_map(|part| part.items).collect())
 }
 
 /// Every IPPool, ExternalIPPool and Egress at one revision.
-pub async fn fetch(client: &Client, reading: Reading) -> Result<List, Failure> {
-    let objects = items(client, reading, false).await?;
+pub async fn fetch(client: &Client, reading: ReadOptions) -> Result<List, Failure> {
+    let objects = fetch_items(client, reading, false).await?;
     let objects: Result<Vec<Value>, _> = objects.iter().map(|object| serde_json::from_str(object)).collect();
     let items = objects.map_err(|error| Failure::Replica(format!("invalid export response: {error}")))?;
     Ok(List { api_version: "v1", kind: "List", items })
@@ -48,8 +48,8 @@ pub async fn fetch(client: &Client, reading: Reading) -> Result<List, Failure> {
 pub async fn run(arguments: &ClientArguments, args: ExportArgs) -> Result<(), Failure> {
     let client = arguments.client().await?;
     if args.rows {
-        return items(&client, args.reading, true).await?.iter().try_for_each(output::say_line);
+        return fetch_items(&client, args.reading, true).await?.iter().try_for_each(output::print_line);
     }
     let format = if arguments.output == Format::Json { Format::Json } else { Format::Yaml };
-    output::value(format, &fetch(&client, args.reading).await?)
+    output::print_value(format, &fetch(&client, args.reading).await?)
 }

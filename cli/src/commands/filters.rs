@@ -4,16 +4,16 @@ use std::sync::Once;
 
 use holdfast_api::{Client, ClientError, v1};
 
-use super::arguments::Reading;
+use super::arguments::ReadOptions;
 use super::explain;
 use super::list_view::{Fetched, ListOptions};
-use super::output::remark;
+use super::output::eprint_line;
 
 /// The first pool or Node among these filters that the ledger does not have.
 ///
 /// Holders are not checked, because an empty list is how a script learns that one is gone. A caller without permission,
 /// such as a Node, gets `None`.
-pub async fn unknown(client: &Client, of: &[v1::Reference], reading: Reading) -> Option<ClientError> {
+pub async fn find_unknown_filter(client: &Client, of: &[v1::Reference], reading: ReadOptions) -> Option<ClientError> {
     for filter in of.iter().filter(|it| !it.name.is_empty() && (it.kind.ends_with("Pool") || it.kind == "Node")) {
         let answer = explain::fetch(client, &filter.name, &filter.kind, reading).await;
         if let Err(unknown @ ClientError::NotFound { .. }) = answer {
@@ -24,16 +24,21 @@ pub async fn unknown(client: &Client, of: &[v1::Reference], reading: Reading) ->
 }
 
 /// Fails if a list is empty because a filter names nothing. With `--watch` it only warns, as the object may yet come.
-pub async fn checked<T>(client: &Client, of: &[v1::Reference], options: ListOptions, list: Fetched<T>) -> Fetched<T> {
+pub async fn check_filters_if_empty<T>(
+    client: &Client,
+    of: &[v1::Reference],
+    options: ListOptions,
+    list: Fetched<T>,
+) -> Fetched<T> {
     static WARNED: Once = Once::new();
     if list.as_ref().is_ok_and(|(_, items)| items.is_empty())
         && !WARNED.is_completed()
-        && let Some(unknown) = unknown(client, of, options.reading).await
+        && let Some(unknown) = find_unknown_filter(client, of, options.reading).await
     {
         if !options.watch {
             return Err(unknown);
         }
-        WARNED.call_once(|| remark(format_args!("warning: {unknown}")));
+        WARNED.call_once(|| eprint_line(format_args!("warning: {unknown}")));
     }
     list
 }

@@ -7,10 +7,10 @@ use holdfast_api::v1::command::Action;
 use holdfast_api::{Client, v1};
 use holdfast_statemachine::address::BadAddress;
 
-use super::arguments::{ClientArguments, Reading};
+use super::arguments::{ClientArguments, ReadOptions};
 use super::list_view::{self, Fetched, ListOptions, ListView};
-use super::names::{Namespaced, PoolKind, address, reference};
-use super::proposal::operate;
+use super::names::{Namespaced, PoolKind, parse_address, reference};
+use super::proposal::propose_operation;
 use super::{explain, filters, output};
 use crate::failure::Failure;
 
@@ -36,7 +36,7 @@ struct NewGrant {
     #[arg(long, value_enum)]
     kind: Option<PoolKind>,
     /// Allocate this IP instead of the lowest free one; at most one per address family
-    #[arg(long = "address", value_name = "ADDRESS", value_parser = address)]
+    #[arg(long = "address", value_name = "ADDRESS", value_parser = parse_address)]
     addresses: Vec<IpAddr>,
     /// A UID that distinguishes this owner from an earlier one with the same name
     #[arg(long, default_value = "", hide_default_value = true)]
@@ -61,10 +61,10 @@ enum GrantVerb {
     /// Show the owner and state of one IP
     Get {
         /// The IP address
-        #[arg(value_parser = address)]
+        #[arg(value_parser = parse_address)]
         address: IpAddr,
         #[command(flatten)]
-        reading: Reading,
+        reading: ReadOptions,
     },
     /// Release all IPs of a named owner
     Release(ReleaseArgs),
@@ -107,52 +107,55 @@ impl ListView for v1::HeldAddress {
         self.address.clone()
     }
 
-    fn lines(&self) -> Vec<Vec<String>> {
+    fn rows(&self) -> Vec<Vec<String>> {
         let holder = self.holder.as_ref().map(|holder| holder.text.clone()).unwrap_or_default();
         vec![vec![self.address.clone(), self.pool.clone(), holder, self.revision.to_string(), self.since.clone()]]
     }
 }
 
 /// Lists the held addresses that match all of these filters, in ascending order.
-pub async fn fetch(client: &Client, of: &[v1::Reference], reading: Reading) -> Fetched<v1::HeldAddress> {
+pub async fn fetch(client: &Client, of: &[v1::Reference], reading: ReadOptions) -> Fetched<v1::HeldAddress> {
     let page = async |read| {
         let answer = client.list_addresses(v1::ListAddressesRequest { read, of: of.to_vec() }).await?;
         Ok((answer.header, answer.items, answer.next_page_token))
     };
-    reading.pages(page).await
+    reading.fetch_all_pages(page).await
 }
 
 /// Runs the subcommand.
 pub async fn run(arguments: &ClientArguments, args: GrantArgs) -> Result<(), Failure> {
     match args.verb {
-        None => create(arguments, args.new).await,
+        None => create_grant(arguments, args.new).await,
         Some(GrantVerb::List { pool, kind, holder, options }) => {
             let of: Vec<v1::Reference> = [
                 pool.map(|name| PoolKind::reference(kind, name)),
                 holder.owner.map(|name| reference("Owner", name)),
-                holder.pod.map(|name| name.reference("Pod")),
-                holder.reservation.map(|name| name.reference("StatefulSet")),
+                holder.pod.map(|name| name.into_reference("Pod")),
+                holder.reservation.map(|name| name.into_reference("StatefulSet")),
                 holder.egress.map(|name| reference("Egress", name)),
             ]
             .into_iter()
             .flatten()
             .collect();
             let fetch = async |client: &Client| {
-                filters::checked(client, &of, options, fetch(client, &of, options.reading).await).await
+                filters::check_filters_if_empty(client, &of, options, fetch(client, &of, options.reading).await).await
             };
-            list_view::list(arguments, options, fetch).await
+            list_view::fetch_and_print(arguments, options, fetch).await
         }
         Some(GrantVerb::Get { address, reading }) => {
-            explain::print(arguments, &address.to_string(), "Address", None, reading).await
+            explain::fetch_and_print(arguments, &address.to_string(), "Address", None, reading).await
         }
-        Some(GrantVerb::Release(args)) => release(arguments, args).await,
+        Some(GrantVerb::Release(args)) => run_release(arguments, args).await,
     }
 }
 
-async fn create(arguments: &ClientArguments, new: NewGrant) -> Result<(), Failure> {
+async fn create_grant(arguments: &ClientArguments, new: NewGrant) -> Result<(), Failure> {
     let owner = v1::Owner { name: new.owner.unwrap_or_default(), uid: new.uid, ..v1::Owner::default() };
-    if address(&owner.name).is_ok() && new.addresses.is_empty() {
-        output::remark(format_args!("warning: {} is the owner's name; --address asks for a specific IP", owner.name));
+    if parse_address(&owner.name).is_ok() && new.addresses.is_empty() {
+        output::eprint_line(format_args!(
+            "warning: {} is the owner's name; --address asks for a specific IP",
+            owner.name
+        ));
     }
     let grant = v1::Grant {
         owner: Some(owner),
@@ -160,21 +163,25 @@ async fn create(arguments: &ClientArguments, new: NewGrant) -> Result<(), Failur
         pools: new.pools,
         addresses: new.addresses.iter().map(ToString::to_string).collect(),
     };
-    operate(arguments, Action::Grant(grant)).await
+    propose_operation(arguments, Action::Grant(grant)).await
 }
 
 /// Runs `release`.
-pub async fn release(arguments: &ClientArguments, args: ReleaseArgs) -> Result<(), Failure> {
-    if address(&args.owner) != Err(BadAddress::NoAddress) {
-        refuse_address(&arguments.client().await?, &args.owner).await?;
+pub async fn run_release(arguments: &ClientArguments, args: ReleaseArgs) -> Result<(), Failure> {
+    if parse_address(&args.owner) != Err(BadAddress::NoAddress) {
+        reject_ip_as_owner(&arguments.client().await?, &args.owner).await?;
     }
     let owner = Some(reference("Owner", args.owner));
-    operate(arguments, Action::ReleaseGrant(v1::ReleaseGrant { owner, uid: args.uid, revision: args.revision })).await
+    propose_operation(
+        arguments,
+        Action::ReleaseGrant(v1::ReleaseGrant { owner, uid: args.uid, revision: args.revision }),
+    )
+    .await
 }
 
 /// Releasing an owner that holds nothing succeeds, so `release 10.0.0.5` would look as if it had freed that IP.
-async fn refuse_address(client: &Client, name: &str) -> Result<(), Failure> {
-    let held = async |kind| fetch(client, &[reference(kind, name)], Reading::default()).await.map(|(_, held)| held);
+async fn reject_ip_as_owner(client: &Client, name: &str) -> Result<(), Failure> {
+    let held = async |kind| fetch(client, &[reference(kind, name)], ReadOptions::default()).await.map(|(_, held)| held);
     if !held("Owner").await?.is_empty() {
         return Ok(());
     }

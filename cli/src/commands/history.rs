@@ -7,9 +7,9 @@ use holdfast_api::v1;
 use jiff::Timestamp;
 use serde::Serialize;
 
-use super::arguments::{ClientArguments, Reading};
+use super::arguments::{ClientArguments, ReadOptions};
 use super::list_view::ListView;
-use super::names::{Namespaced, address, reference};
+use super::names::{Namespaced, parse_address, reference};
 use super::output::{self, Items, Json};
 use super::table::Table;
 use crate::failure::Failure;
@@ -23,20 +23,20 @@ pub struct HistoryArgs {
     #[arg(long, requires = "reservation")]
     ordinal: Option<u32>,
     /// Show only what held at this time: RFC 3339 with a zone, such as 2026-03-01T14:05:09+01:00, or @SECONDS since 1970
-    #[arg(long, value_name = "TIME", value_parser = time)]
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
     at: Option<Timestamp>,
     /// The maximum number of rows
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     limit: u32,
     #[command(flatten)]
-    reading: Reading,
+    reading: ReadOptions,
 }
 
 #[derive(Args, Clone, Debug)]
 #[group(required = true, multiple = false)]
 struct Of {
     /// An IP: its owners, its attachments and, for an egress IP, its Nodes
-    #[arg(value_parser = address)]
+    #[arg(value_parser = parse_address)]
     address: Option<IpAddr>,
     /// A named owner: the IPs that it held
     #[arg(long)]
@@ -66,7 +66,7 @@ struct Of {
 struct BadTime(#[source] jiff::Error);
 
 /// A time without a zone is refused, because the log that it comes from may not be in the local one.
-fn time(text: &str) -> Result<Timestamp, BadTime> {
+fn parse_time(text: &str) -> Result<Timestamp, BadTime> {
     let parsed = match text.strip_prefix('@') {
         Some(seconds) if seconds.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') => {
             format!("PT{seconds}S").parse().and_then(Timestamp::from_duration)
@@ -77,13 +77,13 @@ fn time(text: &str) -> Result<Timestamp, BadTime> {
 }
 
 impl Of {
-    fn reference(self, ordinal: Option<u32>) -> Option<v1::Reference> {
-        let set = self.reservation.map(|name| v1::Reference { ordinal, ..name.reference("StatefulSet") });
+    fn into_reference(self, ordinal: Option<u32>) -> Option<v1::Reference> {
+        let set = self.reservation.map(|name| v1::Reference { ordinal, ..name.into_reference("StatefulSet") });
         (self.address.map(|address| reference("Address", address.to_string())))
             .or(self.owner.map(|name| reference("Owner", name)))
             .or(self.egress.map(|name| reference("Egress", name)))
             .or(self.node.map(|name| reference("Node", name)))
-            .or(self.pod.map(|name| name.reference("Pod")))
+            .or(self.pod.map(|name| name.into_reference("Pod")))
             .or(self.observed.map(|name| reference("Observed", name)))
             .or(set)
     }
@@ -96,7 +96,7 @@ impl ListView for v1::Interval {
         self.text.clone()
     }
 
-    fn lines(&self) -> Vec<Vec<String>> {
+    fn rows(&self) -> Vec<Vec<String>> {
         let end = |end: &Option<v1::interval::End>, without: &str| {
             end.as_ref().map_or_else(|| without.to_owned(), |end| format!("{} rev {}", end.at, end.revision))
         };
@@ -124,9 +124,9 @@ struct Answer {
 }
 
 /// The intervals, and a line for each gap at its place among them.
-fn table(items: &[v1::Interval], gaps: &[v1::history_coverage::Gap]) -> Table {
+fn history_table(items: &[v1::Interval], gaps: &[v1::history_coverage::Gap]) -> Table {
     let begin = |interval: &v1::Interval| interval.from.as_ref().map_or(0, |from| from.revision);
-    let mut lines: Vec<(u64, Vec<Vec<String>>)> = items.iter().map(|it| (begin(it), it.lines())).collect();
+    let mut lines: Vec<(u64, Vec<Vec<String>>)> = items.iter().map(|it| (begin(it), it.rows())).collect();
     for gap in gaps {
         let from = format!("{} rev {}", gap.from, gap.after_revision);
         let to = format!("{} rev {}", gap.to, gap.resumes_revision);
@@ -150,48 +150,51 @@ fn find_covered_time(coverage: &v1::HistoryCoverage) -> Option<&String> {
 }
 
 /// Warns of records that the history may lack, apart from the gaps.
-fn remark_on(coverage: &v1::HistoryCoverage, is_empty: bool) {
+fn warn_of_missing_history(coverage: &v1::HistoryCoverage, is_empty: bool) {
     let v1::HistoryCoverage { since, trimmed, cuts, at, .. } = coverage;
     if is_empty || at.as_ref().map_or(*trimmed, |at| at < since) {
-        output::remark(format_args!("the history begins at {since}"));
+        output::eprint_line(format_args!("the history begins at {since}"));
     }
     for v1::history_coverage::Cut { of, until } in cuts {
-        output::remark(format_args!("the history of {of} begins after {until}: --history-rows trimmed older records"));
+        output::eprint_line(format_args!(
+            "the history of {of} begins after {until}: --history-rows trimmed older records"
+        ));
     }
 }
 
 /// Runs the subcommand.
 pub async fn run(arguments: &ClientArguments, args: HistoryArgs) -> Result<(), Failure> {
-    let read = v1::Read { page_size: args.limit, ..args.reading.read() };
+    let read = v1::Read { page_size: args.limit, ..args.reading.to_message() };
     let at = args.at.map(|at| at.to_string()).unwrap_or_default();
-    let request = v1::HistoryRequest { read: Some(read), of: args.of.reference(args.ordinal), at };
+    let request = v1::HistoryRequest { read: Some(read), of: args.of.into_reference(args.ordinal), at };
     let answer = arguments.client().await?.history(request).await?;
     let (header, truncated) = (answer.header.unwrap_or_default(), !answer.next_page_token.is_empty());
     if args.at.is_some() && answer.coverage.is_none() {
         return Err(Failure::Refused(format!("--at: replica {} is too old for it: upgrade it", header.served_by)));
     }
-    args.reading.remark(&header);
-    if !arguments.for_people() {
-        let (items, coverage) = (Items::new(&header, &answer.items), answer.coverage.as_ref().map(Json::of));
-        return output::value(arguments.output, &Answer { items, coverage, truncated });
+    args.reading.print_staleness(&header);
+    if !arguments.is_table_output() {
+        let (items, coverage) = (Items::new(&header, &answer.items), answer.coverage.as_ref().map(Json::from_message));
+        return output::print_value(arguments.output, &Answer { items, coverage, truncated });
     }
     let gaps = answer.coverage.as_ref().map_or(&[][..], |coverage| &coverage.gaps);
     if !answer.items.is_empty() || !gaps.is_empty() {
-        output::say(table(&answer.items, gaps))?;
+        output::print_lines(history_table(&answer.items, gaps))?;
     }
     let covered = answer.coverage.as_ref().and_then(find_covered_time);
     match covered {
         _ if !answer.items.is_empty() => {}
-        Some(at) => output::remark(format_args!("nothing was held or assigned at {at}")),
-        None => {
-            output::remark(format_args!("no history found; the oldest retained revision is {}", answer.oldest_revision))
-        }
+        Some(at) => output::eprint_line(format_args!("nothing was held or assigned at {at}")),
+        None => output::eprint_line(format_args!(
+            "no history found; the oldest retained revision is {}",
+            answer.oldest_revision
+        )),
     }
     if let Some(coverage) = &answer.coverage {
-        remark_on(coverage, answer.items.is_empty() && covered.is_none());
+        warn_of_missing_history(coverage, answer.items.is_empty() && covered.is_none());
     }
     if truncated {
-        output::remark("output truncated: raise --limit to see more");
+        output::eprint_line("output truncated: raise --limit to see more");
     }
     Ok(())
 }

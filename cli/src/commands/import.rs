@@ -11,8 +11,8 @@ use holdfast_server::kubeconfig::Kubeconfig;
 use holdfast_server::wire::words::counted;
 use serde_json::{Map, Value};
 
-use super::names::{Namespaced, address};
-use super::output::{self, Format, say};
+use super::names::{Namespaced, parse_address};
+use super::output::{self, Format, print_lines};
 use super::table::Table;
 use crate::failure::Failure;
 
@@ -26,10 +26,10 @@ pub struct ImportArgs {
     #[arg(long, requires = "pool", value_parser = import::checked_range)]
     range: Vec<String>,
     /// The gateway of a subnet whose configuration names none
-    #[arg(long, value_name = "ADDRESS", value_parser = address)]
+    #[arg(long, value_name = "ADDRESS", value_parser = parse_address)]
     gateway: Vec<IpAddr>,
     /// The name of the IPPool; further ones get -2, -3 and so on [default: the network's name]
-    #[arg(long, value_name = "NAME", value_parser = pool_name)]
+    #[arg(long, value_name = "NAME", value_parser = parse_pool_name)]
     pool: Option<String>,
     /// A copy of the file on the Nodes from which whereabouts takes further keys, such as its `configuration_path`
     #[arg(long, value_name = "FILE", conflicts_with = "range")]
@@ -47,7 +47,7 @@ pub struct ImportArgs {
     output: Format,
 }
 
-fn pool_name(text: &str) -> Result<String, &'static str> {
+fn parse_pool_name(text: &str) -> Result<String, &'static str> {
     if is_object_name(text) { Ok(text.to_owned()) } else { Err(NAME_ALLOWED) }
 }
 
@@ -67,21 +67,21 @@ pub async fn run(args: ImportArgs) -> Result<(), Failure> {
     };
     let client = args.cluster_of.client().await?;
     let mut plan = Box::pin(import::plan(&client, &request)).await.map_err(Failure::Refused)?;
-    plan.warnings.iter().for_each(|warning| output::remark(format_args!("warning: {warning}")));
+    plan.warnings.iter().for_each(|warning| output::eprint_line(format_args!("warning: {warning}")));
     if let Some(first) = plan.starting.first() {
         let pods = counted(plan.starting.len() as u64, "Pod", "Pods");
-        output::remark(format_args!("--apply waits for {pods} without an IP yet, such as {first}"));
+        output::eprint_line(format_args!("--apply waits for {pods} without an IP yet, such as {first}"));
     }
     if args.apply && plan.conflicts.is_empty() {
         plan = Box::pin(import::apply(&client, &request, &plan)).await.map_err(Failure::Refused)?;
     }
-    if args.output == Format::Table { print(&plan) } else { output::value(args.output, &plan) }?;
+    if args.output == Format::Table { print_plan(&plan) } else { output::print_value(args.output, &plan) }?;
     if !plan.conflicts.is_empty() {
         let conflicts = counted(plan.conflicts.len() as u64, "conflict", "conflicts");
         return Err(Failure::Refused(format!("{conflicts}; nothing was changed")));
     }
     let held = counted(plan.holders.len() as u64, "IP", "IPs");
-    output::remark(match (args.apply, &request.network) {
+    output::eprint_line(match (args.apply, &request.network) {
         (false, _) => "nothing was changed: pass --apply to carry out this plan".to_owned(),
         (true, Some(_)) => format!("imported {held}; new Pods on this network now use holdfast-ipam"),
         (true, None) => format!("imported {held}; now switch the default network of all Nodes to holdfast-ipam"),
@@ -89,9 +89,9 @@ pub async fn run(args: ImportArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-fn print(plan: &Plan) -> Result<(), Failure> {
+fn print_plan(plan: &Plan) -> Result<(), Failure> {
     for (what, objects) in [("create", &plan.pools), ("patch", &plan.patches)] {
-        objects.iter().try_for_each(|object| say(format_args!("# {what}\n{}", to_yaml(object)?)))?;
+        objects.iter().try_for_each(|object| print_lines(format_args!("# {what}\n{}", to_yaml(object)?)))?;
     }
     let mut table = Table::new(&["ADDRESS", "POD", "INTERFACE", "KEPT"]);
     for it in &plan.holders {
@@ -103,6 +103,6 @@ fn print(plan: &Plan) -> Result<(), Failure> {
             kept.unwrap_or_else(|| "while the Pod exists".to_owned()),
         ]);
     }
-    say(table)?;
-    plan.conflicts.iter().try_for_each(|conflict| output::say_line(format_args!("conflict: {conflict}")))
+    print_lines(table)?;
+    plan.conflicts.iter().try_for_each(|conflict| output::print_line(format_args!("conflict: {conflict}")))
 }

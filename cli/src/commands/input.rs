@@ -14,11 +14,11 @@ use holdfast_statemachine::command::{ObjectId, PutSettings, RaiseRules};
 use holdfast_statemachine::{Action, Command, Entry, Ledger, Rejection, Source, rules};
 
 use super::output;
-use super::proposal::logged_bytes;
+use super::proposal::encoded_log_size;
 use crate::failure::Failure;
 
 /// The field whose limit is a setting.
-const REPLICAS: &str = "spec.replicas";
+const REPLICAS_FIELD: &str = "spec.replicas";
 /// The highest value of that setting.
 const REPLICAS_MAX: u32 = 100_000;
 
@@ -39,11 +39,13 @@ impl Input {
         let places = manifests.objects.iter().map(|it| (it.object.reference(), it.place.clone())).collect();
         let objects = manifests.objects.into_iter().map(|it| it.object).collect();
         let mut input = Input { plan: Plan::default(), objects, places };
-        input.plan = translate::plan(&input.objects, source, None).map_err(|problems| input.failure(problems))?;
+        input.plan = translate::plan(&input.objects, source, None).map_err(|problems| input.to_failure(problems))?;
         let mut ledger = empty_ledger();
-        input.refuse(input.plan.commands.iter().filter_map(|command| check(&mut ledger, command).err()).collect())?;
-        manifests.notes.iter().for_each(output::remark);
-        input.plan.warnings.iter().for_each(|warning| output::remark(format_args!("warning: {warning}")));
+        input.fail_on_problems(
+            input.plan.commands.iter().filter_map(|command| validate_command(&mut ledger, command).err()).collect(),
+        )?;
+        manifests.notes.iter().for_each(output::eprint_line);
+        input.plan.warnings.iter().for_each(|warning| output::eprint_line(format_args!("warning: {warning}")));
         Ok(input)
     }
 
@@ -67,10 +69,11 @@ impl Input {
             declared.into_iter().filter_map(|id| if let ObjectId::Reservation(id) = id { Some(id) } else { None });
         let reserved: BTreeSet<_> = reserved.filter(|id| id.network().is_some()).collect();
         if !reserved.is_empty() {
-            let plan = translate::plan_over(&reserved, &self.objects, source, None).map_err(|it| self.failure(it))?;
+            let plan =
+                translate::plan_over(&reserved, &self.objects, source, None).map_err(|it| self.to_failure(it))?;
             let printed: BTreeSet<_> = self.plan.warnings.iter().collect();
             let new = plan.warnings.iter().filter(|it| !printed.contains(it));
-            new.for_each(|warning| output::remark(format_args!("warning: {warning}")));
+            new.for_each(|warning| output::eprint_line(format_args!("warning: {warning}")));
             self.plan = plan;
         }
         Ok(())
@@ -91,25 +94,25 @@ impl Input {
                 client.list_reservations(v1::ListReservationsRequest { read: None, namespace, name }).await?;
             if recorded.items.first().and_then(|it| it.replicas) < Some(it.spec.replicas) {
                 let allowed = format!("at most {most} (the setting max-replicas)");
-                problems.push(problem(action, REPLICAS, it.spec.replicas.to_string(), &allowed));
+                problems.push(field_problem(action, REPLICAS_FIELD, it.spec.replicas.to_string(), &allowed));
             }
         }
-        self.refuse(problems)
+        self.fail_on_problems(problems)
     }
 
     /// The text of a rejection, with the file position of its object.
-    pub fn refusal(&self, result: &v1::CommandResult) -> String {
-        let place = self.places.get(&reference(&result.kind, &result.name));
+    pub fn format_rejection(&self, result: &v1::CommandResult) -> String {
+        let place = self.places.get(&object_ref(&result.kind, &result.name));
         place.map_or_else(|| result.text.clone(), |place| format!("{place}: {}", result.text))
     }
 
-    fn refuse(&self, mut problems: Vec<FieldProblem>) -> Result<(), Failure> {
+    fn fail_on_problems(&self, mut problems: Vec<FieldProblem>) -> Result<(), Failure> {
         // A StatefulSet has a command for each of its networks.
         problems.dedup();
-        if problems.is_empty() { Ok(()) } else { Err(self.failure(problems)) }
+        if problems.is_empty() { Ok(()) } else { Err(self.to_failure(problems)) }
     }
 
-    fn failure(&self, problems: Vec<FieldProblem>) -> Failure {
+    fn to_failure(&self, problems: Vec<FieldProblem>) -> Failure {
         let placed = problems.iter().map(|it| {
             Some(Problem::Field { place: self.places.get(&it.object)?.clone(), problem: Box::new(it.clone()) })
         });
@@ -128,32 +131,32 @@ fn empty_ledger() -> Ledger {
 }
 
 /// Checks that the Raft log, the gRPC API and the ledger would accept a command.
-fn check(ledger: &mut Ledger, command: &Command) -> Result<(), FieldProblem> {
+fn validate_command(ledger: &mut Ledger, command: &Command) -> Result<(), FieldProblem> {
     let action = &command.action;
-    let (bytes, most) = (logged_bytes(&std::slice::from_ref(command)), Limits::default().entry_bytes);
+    let (bytes, most) = (encoded_log_size(&std::slice::from_ref(command)), Limits::default().entry_bytes);
     if bytes > most {
-        return Err(problem(action, "size", format!("{bytes} bytes"), &format!("at most {most} bytes")));
+        return Err(field_problem(action, "size", format!("{bytes} bytes"), &format!("at most {most} bytes")));
     }
     if let Err(Invalid { field, value, allowed }) = Action::from_message(action.to_message()) {
         // The path begins with the command's name, which is not in the file.
         let field = field.split_once('.').map_or(field.as_str(), |(_, field)| field);
-        return Err(problem(action, field, format!("{value:?}"), &allowed));
+        return Err(field_problem(action, field, format!("{value:?}"), &allowed));
     }
     match ledger.preview(command) {
-        Err(Rejection::Malformed { field, value, allowed }) if field != REPLICAS => {
-            Err(problem(action, &field, format!("{value:?}"), &allowed))
+        Err(Rejection::Malformed { field, value, allowed }) if field != REPLICAS_FIELD => {
+            Err(field_problem(action, &field, format!("{value:?}"), &allowed))
         }
         _ => Ok(()),
     }
 }
 
-fn problem(action: &Action, field: &str, value: String, allowed: &str) -> FieldProblem {
+fn field_problem(action: &Action, field: &str, value: String, allowed: &str) -> FieldProblem {
     let (kind, name) = answer::subject(action);
-    FieldProblem { object: reference(&kind, &name), field: field.to_owned(), value, allowed: allowed.to_owned() }
+    FieldProblem { object: object_ref(&kind, &name), field: field.to_owned(), value, allowed: allowed.to_owned() }
 }
 
 /// The object of a kind that is named `name` or `namespace/name`. A reservation's `@network` is not in the file.
-fn reference(kind: &str, name: &str) -> ObjectRef {
+fn object_ref(kind: &str, name: &str) -> ObjectRef {
     let name = name.split_once('@').map_or(name, |(set, _)| set);
     let (namespace, name) = name.split_once('/').map_or((None, name), |(namespace, name)| (Some(namespace), name));
     ObjectRef { kind: kind.into(), namespace: namespace.map(Into::into), name: name.into() }

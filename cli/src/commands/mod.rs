@@ -1,5 +1,7 @@
 //! The client and maintenance subcommands.
 
+#[cfg(test)]
+mod address_syntax;
 mod apply;
 mod arguments;
 mod backup_file;
@@ -7,8 +9,6 @@ mod cluster;
 mod crds;
 mod diagrams;
 mod egress;
-#[cfg(test)]
-mod entrances;
 mod explain;
 mod export;
 mod filters;
@@ -40,15 +40,15 @@ mod watch;
 
 use clap::{Args, Subcommand};
 
-pub use arguments::{DEFAULT_ENDPOINTS, Reading};
+pub use arguments::{DEFAULT_ENDPOINTS, ReadOptions};
 pub use egress::fetch as fetch_egresses;
-pub use explain::{fetch as fetch_explanations, text as explanation};
+pub use explain::{fetch as fetch_explanations, format_explanation as explanation};
 pub use export::fetch as fetch_export;
 pub use input::Input;
-pub use list_view::table;
-pub use names::object_name;
+pub use list_view::build_table;
+pub use names::parse_object_name;
 pub use node::fetch as fetch_nodes;
-pub use output::{Format, remark, remarks, say, until_closed, value};
+pub use output::{Format, eprint_line, eprint_lines, exit_on_closed_stdout, print_lines, print_value};
 pub use pool::fetch as fetch_pools;
 pub use proposal::{declare, is_refused};
 pub use reservation::fetch as fetch_reservations;
@@ -306,13 +306,13 @@ impl Verb {
         match self {
             Verb::Apply(it) => apply::run(&it.arguments, it.verb.args, it.verb.dry_run).await,
             Verb::Export(it) => export::run(&it.arguments, it.verb).await,
-            Verb::Status(it) => cluster::status(&it.arguments, it.verb).await,
+            Verb::Status(it) => cluster::run_status(&it.arguments, it.verb).await,
             Verb::Pool(it) => pool::run(&it.arguments, it.verb).await,
             Verb::Reservation(it) => reservation::run(&it.arguments, it.verb).await,
             Verb::Egress(it) => egress::run(&it.arguments, it.verb).await,
             Verb::Node(it) => node::run(&it.arguments, it.verb).await,
             Verb::Grant(it) => grant::run(&it.arguments, it.verb).await,
-            Verb::Release(it) => grant::release(&it.arguments, it.verb).await,
+            Verb::Release(it) => grant::run_release(&it.arguments, it.verb).await,
             Verb::History(it) => history::run(&it.arguments, it.verb).await,
             Verb::Explain(it) => explain::run(&it.arguments, it.verb).await,
             Verb::Watch(it) => watch::run(&it.arguments, it.verb).await,
@@ -322,12 +322,12 @@ impl Verb {
             Verb::Unpin(it) => it.verb.run(&it.arguments).await,
             Verb::Rebalance(it) => it.verb.run(&it.arguments).await,
             Verb::Settings(it) => settings::run(&it.arguments, it.verb).await,
-            Verb::Member(it) => cluster::member(&it.arguments, it.verb).await,
-            Verb::Leader(it) => cluster::leader(&it.arguments, it.verb).await,
+            Verb::Member(it) => cluster::run_member(&it.arguments, it.verb).await,
+            Verb::Leader(it) => cluster::run_leader(&it.arguments, it.verb).await,
             Verb::Snapshot(verb) => Box::pin(snapshot::run(verb)).await,
             Verb::Recover(args) => restore::recover(args).await,
             Verb::Migrate(args) => Box::pin(restore::migrate(args)).await,
-            Verb::Check(it) => cluster::check(&it.arguments).await,
+            Verb::Check(it) => cluster::run_check(&it.arguments).await,
             Verb::Preflight(args) => preflight::run(args).await,
             Verb::Import(args) => import::run(args).await,
             Verb::Crds(args) => Box::pin(crds::run(args)).await,

@@ -14,12 +14,12 @@ pub fn reference(kind: &str, name: impl Into<String>) -> v1::Reference {
     v1::Reference { kind: kind.to_owned(), name: name.into(), ..v1::Reference::default() }
 }
 
-pub fn address(text: &str) -> Result<IpAddr, holdfast_statemachine::address::BadAddress> {
+pub fn parse_address(text: &str) -> Result<IpAddr, holdfast_statemachine::address::BadAddress> {
     holdfast_statemachine::address::parse(text)
 }
 
 /// Reads the name of a Kubernetes object. In a request, an empty one would stand for all objects.
-pub fn object_name(text: &str) -> Result<String, &'static str> {
+pub fn parse_object_name(text: &str) -> Result<String, &'static str> {
     if text.is_empty() || text.contains(|c: char| c.is_whitespace() || c.is_control() || c == '$') {
         return Err("expected a name that is not empty, and has no spaces or unexpanded variables");
     }
@@ -65,19 +65,19 @@ pub struct StatefulSetName {
     /// The StatefulSet: NAMESPACE/NAME, or NAME; NAME@NETWORK for one of its networks
     name: String,
     /// The namespace, if the name has none [default: default]
-    #[arg(short, long, value_parser = object_name)]
+    #[arg(short, long, value_parser = parse_object_name)]
     namespace: Option<String>,
 }
 
 impl StatefulSetName {
     pub fn resolve(&self) -> Result<Namespaced, Failure> {
-        let name = qualified(&self.name, self.namespace.as_deref())?;
+        let name = qualify_name(&self.name, self.namespace.as_deref())?;
         name.parse().map_err(|why| Failure::Usage(format!("{name:?}: {why}")))
     }
 }
 
 /// Prefixes a name with the namespace of `-n`.
-pub fn qualified(name: &str, namespace: Option<&str>) -> Result<String, Failure> {
+pub fn qualify_name(name: &str, namespace: Option<&str>) -> Result<String, Failure> {
     match (name.split_once('/'), namespace) {
         (None, Some(namespace)) => Ok(format!("{namespace}/{name}")),
         (Some((own, _)), Some(namespace)) if own != namespace => {
@@ -95,7 +95,7 @@ impl FromStr for Namespaced {
         if namespace.is_empty() || name.is_empty() || name.contains('/') {
             return Err("expected NAMESPACE/NAME, or NAME for the default namespace");
         }
-        Ok(Namespaced { namespace: object_name(namespace)?, name: object_name(name)? })
+        Ok(Namespaced { namespace: parse_object_name(namespace)?, name: parse_object_name(name)? })
     }
 }
 
@@ -106,7 +106,7 @@ impl fmt::Display for Namespaced {
 }
 
 impl Namespaced {
-    pub fn reference(self, kind: &str) -> v1::Reference {
+    pub fn into_reference(self, kind: &str) -> v1::Reference {
         v1::Reference { namespace: self.namespace, ..reference(kind, self.name) }
     }
 }

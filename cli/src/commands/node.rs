@@ -10,12 +10,12 @@ use holdfast_server::wire::words::short_id;
 use serde_json::json;
 use tonic::Code;
 
-use super::arguments::{ClientArguments, Reading};
+use super::arguments::{ClientArguments, ReadOptions};
 use super::gateway::{self, Describable, UNKNOWN};
 use super::list_view::{self, Fetched, ListOptions, ListView};
-use super::names::{object_name, reference};
+use super::names::{parse_object_name, reference};
 use super::output::{Json, ToJson};
-use super::proposal::operate;
+use super::proposal::propose_operation;
 use super::table::Table;
 use super::{diagrams, filters, output};
 use crate::failure::Failure;
@@ -46,22 +46,22 @@ With the Egress gateway:
     /// Show one Node and the egress IPs assigned to it
     Get {
         /// The Node
-        #[arg(value_parser = object_name)]
+        #[arg(value_parser = parse_object_name)]
         name: String,
         #[command(flatten)]
-        reading: Reading,
+        reading: ReadOptions,
     },
     /// Draw a bar chart of egress IPs per Node
     ///
     /// With -o json or -o yaml, it prints the Nodes instead.
     Load {
         #[command(flatten)]
-        reading: Reading,
+        reading: ReadOptions,
     },
     /// List the Pod interfaces on a Node that have IPs, with their network and container
     Attachments {
         /// The Node
-        #[arg(value_parser = object_name)]
+        #[arg(value_parser = parse_object_name)]
         name: String,
         #[command(flatten)]
         options: ListOptions,
@@ -76,7 +76,7 @@ With the Egress gateway:
     /// IPs, use `holdfast drain`.
     Fence {
         /// The Node
-        #[arg(value_parser = object_name)]
+        #[arg(value_parser = parse_object_name)]
         name: String,
     },
 }
@@ -88,7 +88,7 @@ impl ListView for v1::Node {
         self.name.clone()
     }
 
-    fn lines(&self) -> Vec<Vec<String>> {
+    fn rows(&self) -> Vec<Vec<String>> {
         let (carried, capacity) = (self.carried.to_string(), self.capacity.to_string());
         let agent = if self.agent { "yes" } else { "no" }.to_owned();
         vec![vec![self.name.clone(), self.state.clone(), carried, capacity, agent, self.source.clone()]]
@@ -120,7 +120,7 @@ impl NodeWithProblems {
 
 impl ToJson for NodeWithProblems {
     fn to_json(&self) -> Json {
-        let mut value = json!(Json::of(&self.node));
+        let mut value = json!(Json::from_message(&self.node));
         if let Some(problems) = &self.problems {
             value["problems"] = json!(problems);
         }
@@ -136,8 +136,8 @@ impl ListView for NodeWithProblems {
         self.node.name.clone()
     }
 
-    fn lines(&self) -> Vec<Vec<String>> {
-        vec![self.node.lines().into_iter().flatten().chain([self.problems()]).collect()]
+    fn rows(&self) -> Vec<Vec<String>> {
+        vec![self.node.rows().into_iter().flatten().chain([self.problems()]).collect()]
     }
 
     fn details(&self) -> Option<Table> {
@@ -154,7 +154,7 @@ pub struct NodeWithSession {
 impl Describable for NodeWithProblems {
     type Described = NodeWithSession;
 
-    fn join(items: Vec<Self>, description: v1::DescribeResponse) -> Vec<NodeWithSession> {
+    fn join_live_state(items: Vec<Self>, description: v1::DescribeResponse) -> Vec<NodeWithSession> {
         let v1::DescribeResponse { enabled, sessions, .. } = description;
         let mut all: HashMap<String, v1::NodeSession> = sessions.into_iter().map(|it| (it.node.clone(), it)).collect();
         let one = |node: NodeWithProblems| {
@@ -170,7 +170,7 @@ impl ToJson for NodeWithSession {
     fn to_json(&self) -> Json {
         let mut value = json!(self.node.to_json());
         if let Some(session) = &self.session {
-            value["session"] = json!(Json::of(session));
+            value["session"] = json!(Json::from_message(session));
         }
         Json::Joined(value)
     }
@@ -192,14 +192,14 @@ impl ListView for NodeWithSession {
         "WARNINGS",
         "PROBLEMS",
     ];
-    const METER: Option<&'static str> = Some("LEASE");
+    const VOLATILE_COLUMN: Option<&'static str> = Some("LEASE");
     const REFRESH: Option<Duration> = Some(gateway::REFRESH);
 
     fn id(&self) -> String {
         self.node.id()
     }
 
-    fn lines(&self) -> Vec<Vec<String>> {
+    fn rows(&self) -> Vec<Vec<String>> {
         let unknown = || v1::NodeSession { state: UNKNOWN.into(), ..Default::default() };
         let v1::NodeSession { state, lease_left_ms, trouble, witness, warnings, bgp_peers, .. } =
             self.session.clone().unwrap_or_else(unknown);
@@ -209,7 +209,7 @@ impl ListView for NodeWithSession {
         let established = bgp_peers.iter().filter(|peer| peer.state == "Established").count();
         let bgp = if bgp_peers.is_empty() { String::new() } else { format!("{established}/{}", bgp_peers.len()) };
         let cells = [state, lease, trouble, witness, bgp, warnings.join("; "), self.node.problems()];
-        vec![self.node.node.lines().into_iter().flatten().chain(cells).collect()]
+        vec![self.node.node.rows().into_iter().flatten().chain(cells).collect()]
     }
 
     fn details(&self) -> Option<Table> {
@@ -224,7 +224,7 @@ impl ListView for v1::Attachment {
         format!("{}/{}", self.container, self.interface)
     }
 
-    fn lines(&self) -> Vec<Vec<String>> {
+    fn rows(&self) -> Vec<Vec<String>> {
         let (addresses, container) = (self.addresses.join(","), short_id(&self.container));
         vec![vec![
             self.pod.clone(),
@@ -238,23 +238,23 @@ impl ListView for v1::Attachment {
 }
 
 /// The attachments of a Node, by Pod.
-async fn attachments(client: &Client, node: &str, reading: Reading) -> Fetched<v1::Attachment> {
+async fn fetch_attachments(client: &Client, node: &str, reading: ReadOptions) -> Fetched<v1::Attachment> {
     let page = async |read| {
         let answer = client.list_attachments(v1::ListAttachmentsRequest { read, node: node.to_owned() }).await?;
         Ok((answer.header, answer.attachments, answer.next_page_token))
     };
-    let (header, mut items) = reading.pages(page).await?;
+    let (header, mut items) = reading.fetch_all_pages(page).await?;
     items.sort_by(|one, other| (&one.pod, &one.since).cmp(&(&other.pod, &other.since)));
     Ok((header, items))
 }
 
 /// All Nodes, or one with the egress IPs that it hosts.
-pub async fn fetch(client: &Client, name: &str, reading: Reading) -> Fetched<v1::Node> {
+pub async fn fetch(client: &Client, name: &str, reading: ReadOptions) -> Fetched<v1::Node> {
     let page = async |read| {
         let answer = client.list_nodes(v1::ListNodesRequest { read, name: name.to_owned() }).await?;
         Ok((answer.header, answer.items, answer.next_page_token))
     };
-    reading.pages(page).await
+    reading.fetch_all_pages(page).await
 }
 
 /// Fetches Nodes with their problems. The leader is queried only if a Node has an agent.
@@ -262,7 +262,7 @@ async fn fetch_with_problems(
     arguments: &ClientArguments,
     client: &Client,
     name: &str,
-    reading: Reading,
+    reading: ReadOptions,
 ) -> Fetched<NodeWithProblems> {
     let (header, nodes) = fetch(client, name, reading).await?;
     let mut reported = None;
@@ -270,7 +270,7 @@ async fn fetch_with_problems(
         match gateway::leader_client(arguments, client, reading).list_problems(v1::ListProblemsRequest {}).await {
             Ok(answer) => reported = Some(answer),
             Err(ClientError::Other { code: Code::Unimplemented, .. }) => {}
-            Err(error) => output::remark(format_args!("cannot get Node problems from the leader: {error}")),
+            Err(error) => output::eprint_line(format_args!("cannot get Node problems from the leader: {error}")),
         }
     }
     Ok((header, join_problems(nodes, reported)))
@@ -292,29 +292,35 @@ pub async fn run(arguments: &ClientArguments, verb: NodeVerb) -> Result<(), Fail
     match verb {
         NodeVerb::List { options } => {
             let fetch = async |client: &Client| fetch_with_problems(arguments, client, "", options.reading).await;
-            gateway::list(arguments, options, fetch).await
+            gateway::print_list(arguments, options, fetch).await
         }
         NodeVerb::Get { name, reading } => {
             let fetch = async |client: &Client| fetch_with_problems(arguments, client, &name, reading).await;
-            gateway::get(arguments, reading, ("Node", &name), fetch).await
+            gateway::print_item(arguments, reading, ("Node", &name), fetch).await
         }
         NodeVerb::Load { reading } => {
             let (header, nodes) = fetch(&arguments.client().await?, "", reading).await?;
-            reading.remark(&header);
-            if arguments.for_people() {
-                output::say(diagrams::node_load(&nodes))
+            reading.print_staleness(&header);
+            if arguments.is_table_output() {
+                output::print_lines(diagrams::draw_node_load(&nodes))
             } else {
-                output::value(arguments.output, &output::Items::new(&header, &nodes))
+                output::print_value(arguments.output, &output::Items::new(&header, &nodes))
             }
         }
         NodeVerb::Attachments { name, options } => {
             let of = [reference("Node", &name)];
             let fetch = async |client: &Client| {
-                filters::checked(client, &of, options, attachments(client, &name, options.reading).await).await
+                filters::check_filters_if_empty(
+                    client,
+                    &of,
+                    options,
+                    fetch_attachments(client, &name, options.reading).await,
+                )
+                .await
             };
-            list_view::list(arguments, options, fetch).await
+            list_view::fetch_and_print(arguments, options, fetch).await
         }
-        NodeVerb::Fence { name } => operate(arguments, Action::Fence(v1::Fence { node: name })).await,
+        NodeVerb::Fence { name } => propose_operation(arguments, Action::Fence(v1::Fence { node: name })).await,
     }
 }
 
@@ -329,21 +335,21 @@ mod tests {
     #[test]
     fn problems_come_last_and_are_unknown_without_the_leader() {
         let nodes = || vec![node("a", true), node("b", true), node("c", false)];
-        let last = |all: &[NodeWithProblems]| all.iter().map(|it| it.lines()[0][6].clone()).collect::<Vec<_>>();
+        let last = |all: &[NodeWithProblems]| all.iter().map(|it| it.rows()[0][6].clone()).collect::<Vec<_>>();
         let reported =
             v1::list_problems_response::Node { name: "a".into(), problems: vec!["one".into(), "two".into()] };
         let shown = join_problems(nodes(), Some(v1::ListProblemsResponse { nodes: vec![reported] }));
         assert_eq!(last(&shown), ["one; two", "", ""]);
         assert_eq!(last(&join_problems(nodes(), None)), ["unknown", "unknown", ""]);
-        let with_gateway = &NodeWithProblems::join(shown, v1::DescribeResponse::default())[0];
-        assert_eq!(with_gateway.lines()[0][12], "one; two");
+        let with_gateway = &NodeWithProblems::join_live_state(shown, v1::DescribeResponse::default())[0];
+        assert_eq!(with_gateway.rows()[0][12], "one; two");
         assert_eq!(json!(with_gateway.to_json())["problems"], json!(["one", "two"]));
     }
 
     #[test]
     fn a_node_shows_its_session_or_that_it_has_none() {
         let nodes = || join_problems(["a", "b"].map(|name| node(name, false)).to_vec(), None);
-        let cells = |node: &NodeWithSession| node.lines()[0][6..12].join("|");
+        let cells = |node: &NodeWithSession| node.rows()[0][6..12].join("|");
         let (node, state, trouble) = ("a".into(), "active".into(), "no route".into());
         let (witness, warnings) = (true, vec!["one".into(), "two".into()]);
         let peer = |state: &str| v1::BgpPeerStatus { state: state.into(), ..Default::default() };
@@ -357,13 +363,18 @@ mod tests {
             bgp_peers: vec![peer("Established"), peer("Connect")],
             ..Default::default()
         }];
-        let shown =
-            NodeWithProblems::join(nodes(), v1::DescribeResponse { enabled: true, sessions, ..Default::default() });
+        let shown = NodeWithProblems::join_live_state(
+            nodes(),
+            v1::DescribeResponse { enabled: true, sessions, ..Default::default() },
+        );
         assert_eq!([cells(&shown[0]), cells(&shown[1])], ["active|2.6s|no route|yes|1/2|one; two", "none|||no||"]);
         let session = &json!(shown[0].to_json())["session"];
         assert_eq!(session["leaseLeftMs"], 2_610);
         assert_eq!(session["bgpPeers"][1]["state"], "Connect");
         assert_eq!([&session["witness"], &session["warnings"]], [&json!(true), &json!(["one", "two"])]);
-        assert_eq!(cells(&NodeWithProblems::join(nodes(), v1::DescribeResponse::default())[0]), "unknown|||unknown||");
+        assert_eq!(
+            cells(&NodeWithProblems::join_live_state(nodes(), v1::DescribeResponse::default())[0]),
+            "unknown|||unknown||"
+        );
     }
 }

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use clap::Args;
 use holdfast_api::v1::{self, command::Action};
 
-use super::names::address;
+use super::names::parse_address;
 
 /// See `holdfast drain --help`.
 #[derive(Args, Clone, Debug)]
@@ -44,7 +44,7 @@ pub struct PinArgs {
     /// The Node
     node: String,
     /// The egress IP, if the Egress has several
-    #[arg(long, value_parser = address)]
+    #[arg(long, value_parser = parse_address)]
     address: Option<IpAddr>,
 }
 
@@ -61,7 +61,7 @@ pub struct UnpinArgs {
     /// The Egress
     egress: String,
     /// The egress IP, if the Egress has several
-    #[arg(long, value_parser = address)]
+    #[arg(long, value_parser = parse_address)]
     address: Option<IpAddr>,
 }
 

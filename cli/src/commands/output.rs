@@ -29,63 +29,63 @@ pub enum Format {
 }
 
 /// Whether the subcommand runs until its standard output is closed.
-static ENDLESS: AtomicBool = AtomicBool::new(false);
+static EXIT_ON_CLOSED_STDOUT: AtomicBool = AtomicBool::new(false);
 
-/// Makes [`say`] fail with [`Failure::Closed`] once standard output is closed.
-pub fn until_closed() {
-    ENDLESS.store(true, Ordering::Relaxed);
+/// Makes [`print_lines`] fail with [`Failure::Closed`] once standard output is closed.
+pub fn exit_on_closed_stdout() {
+    EXIT_ON_CLOSED_STDOUT.store(true, Ordering::Relaxed);
 }
 
 /// Writes one or more lines to standard output, with a final newline.
 ///
 /// If the pipe is closed, as by `head`, the subcommand still finishes its work and has its own exit code.
-pub fn say(text: impl Display) -> Result<(), Failure> {
+pub fn print_lines(text: impl Display) -> Result<(), Failure> {
     let mut out = std::io::stdout().lock();
     match writeln!(out, "{}", escape::lines(text)).and_then(|()| out.flush()) {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(error.into()),
-        Err(_) if ENDLESS.load(Ordering::Relaxed) => Err(Failure::Closed),
+        Err(_) if EXIT_ON_CLOSED_STDOUT.load(Ordering::Relaxed) => Err(Failure::Closed),
         _ => Ok(()),
     }
 }
 
 /// Writes exactly one line, whatever the names in it contain.
-pub fn say_line(text: impl Display) -> Result<(), Failure> {
-    say(escape::line(text))
+pub fn print_line(text: impl Display) -> Result<(), Failure> {
+    print_lines(escape::line(text))
 }
 
 /// Writes exactly one line to standard error.
-pub fn remark(text: impl Display) {
-    remarks(escape::line(text));
+pub fn eprint_line(text: impl Display) {
+    eprint_lines(escape::line(text));
 }
 
 /// Writes one line, or several, to standard error.
-pub fn remarks(text: impl Display) {
+pub fn eprint_lines(text: impl Display) {
     // `eprintln!` would panic if the reader has gone away.
     drop(writeln!(std::io::stderr(), "{}", escape::lines(text)));
 }
 
 /// A YAML document. An escape would change an unquoted value, so a document that needs one is written as JSON.
-fn yaml(value: &impl Serialize) -> Result<String, Failure> {
+fn to_yaml_or_json(value: &impl Serialize) -> Result<String, Failure> {
     let yaml = text::to_yaml(value)?;
     Ok(if escape::lines(&yaml) == yaml { yaml } else { text::to_json(value)? })
 }
 
 /// Writes a value as indented JSON, or as a YAML document.
-pub fn value(format: Format, value: &impl Serialize) -> Result<(), Failure> {
+pub fn print_value(format: Format, value: &impl Serialize) -> Result<(), Failure> {
     let text = match format {
         Format::Json => text::to_json(value)?,
-        Format::Yaml | Format::Table => yaml(value)?,
+        Format::Yaml | Format::Table => to_yaml_or_json(value)?,
     };
-    say(text.trim_end())
+    print_lines(text.trim_end())
 }
 
 /// Writes one value of a stream: a line of JSON, or a YAML document after `---`.
-pub fn next_value(format: Format, value: &impl Serialize) -> Result<(), Failure> {
+pub fn print_stream_value(format: Format, value: &impl Serialize) -> Result<(), Failure> {
     if format == Format::Json {
         let text = serde_json::to_string(value).map_err(|error| Failure::Refused(error.to_string()))?;
-        return say(text);
+        return print_lines(text);
     }
-    say(format_args!("---\n{}", yaml(value)?.trim_end()))
+    print_lines(format_args!("---\n{}", to_yaml_or_json(value)?.trim_end()))
 }
 
 /// A message in protobuf's JSON, with two differences for the sake of `jq`. 64-bit integers are numbers: none of ours
@@ -98,7 +98,7 @@ pub enum Json {
 }
 
 impl Json {
-    pub fn of<T: Message + Name>(message: &T) -> Json {
+    pub fn from_message<T: Message + Name>(message: &T) -> Json {
         static POOL: LazyLock<DescriptorPool> =
             LazyLock::new(|| DescriptorPool::decode(FILE_DESCRIPTOR_SET).expect("our own descriptors"));
         let descriptor = POOL.get_message_by_name(&T::full_name()).expect("a message of ours");
@@ -107,8 +107,8 @@ impl Json {
         Json::Message(dynamic)
     }
 
-    pub fn all<T: Message + Name>(messages: &[T]) -> Vec<Json> {
-        messages.iter().map(Json::of).collect()
+    pub fn from_messages<T: Message + Name>(messages: &[T]) -> Vec<Json> {
+        messages.iter().map(Json::from_message).collect()
     }
 }
 
@@ -129,7 +129,7 @@ pub trait ToJson {
 
 impl<T: Message + Name> ToJson for T {
     fn to_json(&self) -> Json {
-        Json::of(self)
+        Json::from_message(self)
     }
 }
 
@@ -142,7 +142,7 @@ pub struct Items {
 
 impl Items {
     pub fn new<T: ToJson>(header: &v1::Header, items: &[T]) -> Items {
-        Items { header: Json::of(header), items: items.iter().map(T::to_json).collect() }
+        Items { header: Json::from_message(header), items: items.iter().map(T::to_json).collect() }
     }
 }
 
@@ -155,11 +155,11 @@ mod tests {
     #[test]
     fn a_message_has_all_its_fields_and_its_numbers_are_numbers() {
         let header = v1::Header { revision: 7, stale_by_ms: Some(0), ..v1::Header::default() };
-        let shown = serde_json::to_value(Json::of(&header)).expect("is JSON");
+        let shown = serde_json::to_value(Json::from_message(&header)).expect("is JSON");
         let whole = json!({"revision": 7, "index": 0, "time": "", "clusterId": "", "servedBy": "", "staleByMs": 0});
         assert_eq!(shown, whole);
         // Optional fields without a value are left out.
-        let shown = serde_json::to_value(Json::of(&v1::Header::default())).expect("is JSON");
+        let shown = serde_json::to_value(Json::from_message(&v1::Header::default())).expect("is JSON");
         assert_eq!(shown.get("staleByMs"), None);
     }
 }

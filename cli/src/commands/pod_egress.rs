@@ -13,13 +13,13 @@ pub async fn fetch(client: &Client, pod: &Namespaced, to: Option<IpAddr>) -> Opt
     let Namespaced { namespace, name } = pod.clone();
     let destination = to.map(|to| to.to_string()).unwrap_or_default();
     let answer = client.explain_pod(v1::ExplainPodRequest { namespace, name, destination }).await;
-    if let Some(remark) = remark(&answer, pod, to) {
-        output::remark(remark);
+    if let Some(remark) = missing_egress_warning(&answer, pod, to) {
+        output::eprint_line(remark);
     }
     answer.ok()?.pod
 }
 
-fn remark(
+fn missing_egress_warning(
     answer: &Result<v1::ExplainPodResponse, ClientError>,
     pod: &Namespaced,
     to: Option<IpAddr>,
@@ -36,7 +36,7 @@ fn remark(
     }
 }
 
-pub fn text(egress: &v1::PodEgress, to: Option<IpAddr>) -> String {
+pub fn format_pod_egress(egress: &v1::PodEgress, to: Option<IpAddr>) -> String {
     let mut lines = vec![format!("It is scheduled to Node {}. {}", egress.node, egress.selection)];
     let has_destinations = egress.paths.iter().any(|it| !it.destinations.is_empty());
     for path in &egress.paths {
@@ -65,7 +65,7 @@ pub fn text(egress: &v1::PodEgress, to: Option<IpAddr>) -> String {
             None => "It has no IP address yet.".to_owned(),
         });
     }
-    crate::failure::lines(&lines)
+    crate::failure::join_escaped_lines(&lines)
 }
 
 #[cfg(test)]
@@ -99,28 +99,32 @@ From 10.0.0.2 to 192.0.2.1: It is SNATed.
   Tunnel:        up
   Exempt:        no";
         let egress = selected(vec![path]);
-        assert_eq!(text(&egress, "192.0.2.1".parse().ok()), expected);
-        assert_eq!(text(&egress, None), expected.replace(" to 192.0.2.1", "").replace("\n  Exempt:        no", ""));
+        assert_eq!(format_pod_egress(&egress, "192.0.2.1".parse().ok()), expected);
+        assert_eq!(
+            format_pod_egress(&egress, None),
+            expected.replace(" to 192.0.2.1", "").replace("\n  Exempt:        no", "")
+        );
     }
 
     #[test]
     fn an_exempt_destination_shows_the_reason_and_no_empty_fields() {
         let (pod_address, verdict, exempt) = ("::2".into(), "It is not SNATed.".into(), "it is a Node".into());
         let path = v1::EgressPath { pod_address, verdict, exempt, ..Default::default() };
-        let shown = text(&selected(vec![path]), "::1".parse().ok());
+        let shown = format_pod_egress(&selected(vec![path]), "::1".parse().ok());
         assert!(shown.ends_with("\nFrom ::2 to ::1: It is not SNATed.\n  Exempt:        it is a Node"), "{shown}");
     }
 
     #[test]
     fn a_path_to_particular_destinations_names_them_and_its_egress() {
         let (egress, destinations) = ("bank".into(), vec!["192.0.2.0/24".into(), "198.18.0.0/15".into()]);
-        let shown = text(&selected(vec![v1::EgressPath { egress, destinations, ..Default::default() }]), None);
+        let shown =
+            format_pod_egress(&selected(vec![v1::EgressPath { egress, destinations, ..Default::default() }]), None);
         assert!(shown.ends_with("\n  Destinations:  192.0.2.0/24, 198.18.0.0/15\n  Egress:        bank"), "{shown}");
     }
 
     #[test]
     fn a_selected_pod_without_an_address_says_so() {
-        assert!(text(&selected(Vec::new()), None).ends_with("\nIt has no IP address yet."));
+        assert!(format_pod_egress(&selected(Vec::new()), None).ends_with("\nIt has no IP address yet."));
     }
 
     #[test]
@@ -128,10 +132,16 @@ From 10.0.0.2 to 192.0.2.1: It is SNATed.
         let (pod, to) = ("shop/web".parse().expect("a name"), "192.0.2.1".parse().ok());
         let failed = |code| Err(ClientError::Other { code, message: "no".into() });
         for (answer, why) in [(Ok(v1::ExplainPodResponse::default()), "is off"), (failed(Code::Unimplemented), "old")] {
-            assert_eq!(remark(&answer, &pod, None), None);
-            assert!(remark(&answer, &pod, to).is_some_and(|it| it.starts_with("--to 192.0.2.1") && it.contains(why)));
+            assert_eq!(missing_egress_warning(&answer, &pod, None), None);
+            assert!(
+                missing_egress_warning(&answer, &pod, to)
+                    .is_some_and(|it| it.starts_with("--to 192.0.2.1") && it.contains(why))
+            );
         }
-        assert!(remark(&failed(Code::Internal), &pod, None).is_some());
-        assert_eq!(remark(&Ok(v1::ExplainPodResponse { pod: Some(selected(Vec::new())) }), &pod, to), None);
+        assert!(missing_egress_warning(&failed(Code::Internal), &pod, None).is_some());
+        assert_eq!(
+            missing_egress_warning(&Ok(v1::ExplainPodResponse { pod: Some(selected(Vec::new())) }), &pod, to),
+            None
+        );
     }
 }

@@ -6,9 +6,9 @@ use clap::Subcommand;
 use holdfast_api::{Client, v1};
 use holdfast_server::wire::words::COUNT_MAX;
 
-use super::arguments::{ClientArguments, Reading};
+use super::arguments::{ClientArguments, ReadOptions};
 use super::list_view::{self, Fetched, ListOptions, ListView};
-use super::names::{PoolKind, object_name, reference};
+use super::names::{PoolKind, parse_object_name, reference};
 use super::{diagrams, grant, output};
 use crate::failure::Failure;
 
@@ -33,13 +33,13 @@ Columns:
     /// Show one pool
     Get {
         /// The pool
-        #[arg(value_parser = object_name)]
+        #[arg(value_parser = parse_object_name)]
         name: String,
         /// The pool's kind [default: both]
         #[arg(long, value_enum)]
         kind: Option<PoolKind>,
         #[command(flatten)]
-        reading: Reading,
+        reading: ReadOptions,
     },
     /// Draw a map of a pool's allocated IPs
     ///
@@ -47,13 +47,13 @@ Columns:
     /// yaml, the output is that of `pool get`.
     Map {
         /// The pool
-        #[arg(value_parser = object_name)]
+        #[arg(value_parser = parse_object_name)]
         name: String,
         /// The pool's kind [default: both]
         #[arg(long, value_enum)]
         kind: Option<PoolKind>,
         #[command(flatten)]
-        reading: Reading,
+        reading: ReadOptions,
     },
 }
 
@@ -76,9 +76,9 @@ impl ListView for v1::Pool {
         format!("{} {}", self.kind, self.name)
     }
 
-    fn lines(&self) -> Vec<Vec<String>> {
+    fn rows(&self) -> Vec<Vec<String>> {
         // The message caps its counts, which a /64 exceeds. Its ranges still give the size.
-        let total = diagrams::size(self);
+        let total = diagrams::exact_pool_size(self);
         let shown = |count: u64, exact: Option<u128>| match exact.filter(|exact| *exact >= u128::from(COUNT_MAX)) {
             _ if count < COUNT_MAX => count.to_string(),
             Some(exact) => exact.to_string(),
@@ -97,28 +97,33 @@ impl ListView for v1::Pool {
 }
 
 /// All pools, or those of one kind, or of one name.
-pub async fn fetch(client: &Client, kind: Option<PoolKind>, name: &str, reading: Reading) -> Fetched<v1::Pool> {
+pub async fn fetch(client: &Client, kind: Option<PoolKind>, name: &str, reading: ReadOptions) -> Fetched<v1::Pool> {
     let kind = kind.map_or("", PoolKind::name);
     let page = async |read| {
         let request = v1::ListPoolsRequest { read, kind: kind.to_owned(), name: name.to_owned() };
         let answer = client.list_pools(request).await?;
         Ok((answer.header, answer.items, answer.next_page_token))
     };
-    reading.pages(page).await
+    reading.fetch_all_pages(page).await
 }
 
 /// Runs `map`. JSON and YAML output is that of `get`.
-async fn map(arguments: &ClientArguments, kind: Option<PoolKind>, name: &str, reading: Reading) -> Result<(), Failure> {
+async fn run_map(
+    arguments: &ClientArguments,
+    kind: Option<PoolKind>,
+    name: &str,
+    reading: ReadOptions,
+) -> Result<(), Failure> {
     let client = arguments.client().await?;
     let (header, pools) = fetch(&client, kind, name, reading).await?;
-    if pools.is_empty() || !arguments.for_people() {
-        return list_view::get(arguments, reading, ("pool", name), (header, pools));
+    if pools.is_empty() || !arguments.is_table_output() {
+        return list_view::print_item(arguments, reading, ("pool", name), (header, pools));
     }
-    reading.remark(&header);
+    reading.print_staleness(&header);
     for pool in pools {
         let (_, held) = grant::fetch(&client, &[reference(&pool.kind, name)], reading).await?;
         let held: Vec<IpAddr> = held.iter().filter_map(|it| it.address.parse().ok()).collect();
-        output::say(diagrams::pool_map(&pool, &held))?;
+        output::print_lines(diagrams::draw_pool_map(&pool, &held))?;
     }
     Ok(())
 }
@@ -127,12 +132,15 @@ async fn map(arguments: &ClientArguments, kind: Option<PoolKind>, name: &str, re
 pub async fn run(arguments: &ClientArguments, verb: PoolVerb) -> Result<(), Failure> {
     match verb {
         PoolVerb::List { kind, options } => {
-            list_view::list(arguments, options, async |client| fetch(client, kind, "", options.reading).await).await
+            list_view::fetch_and_print(arguments, options, async |client| {
+                fetch(client, kind, "", options.reading).await
+            })
+            .await
         }
-        PoolVerb::Map { name, kind, reading } => map(arguments, kind, &name, reading).await,
+        PoolVerb::Map { name, kind, reading } => run_map(arguments, kind, &name, reading).await,
         PoolVerb::Get { name, kind, reading } => {
             let found = fetch(&arguments.client().await?, kind, &name, reading).await?;
-            list_view::get(arguments, reading, ("pool", &name), found)
+            list_view::print_item(arguments, reading, ("pool", &name), found)
         }
     }
 }

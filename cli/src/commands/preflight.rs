@@ -7,7 +7,7 @@ use holdfast_server::kubeconfig::Kubeconfig;
 use holdfast_server::wire::words::counted;
 use serde::Serialize;
 
-use super::output::{self, Format, say};
+use super::output::{self, Format, print_lines};
 use crate::failure::Failure;
 
 /// See `holdfast preflight --help`.
@@ -18,7 +18,7 @@ pub struct PreflightArgs {
     #[arg(required = true)]
     kubernetes: Mode,
     /// The ID of your controller, if it is already installed; the `status` subcommand prints it
-    #[arg(long, value_name = "ID", value_parser = cluster_id)]
+    #[arg(long, value_name = "ID", value_parser = parse_cluster_id)]
     cluster: Option<String>,
     #[command(flatten)]
     cluster_of: Kubeconfig,
@@ -38,7 +38,7 @@ struct InstallArgs {
     #[arg(long)]
     helm: bool,
     /// The number of replicas (replicas)
-    #[arg(long, value_name = "1|3|5", default_value = "3", value_parser = replicas)]
+    #[arg(long, value_name = "1|3|5", default_value = "3", value_parser = parse_replica_count)]
     replicas: usize,
     /// The replicas use Node-local storage (storage.local.enabled)
     #[arg(long, conflicts_with = "storage_class")]
@@ -50,10 +50,10 @@ struct InstallArgs {
     #[arg(long)]
     host_network: bool,
     /// The keys of the taints that the replicas tolerate (pod.tolerations)
-    #[arg(long, value_name = "KEY", value_delimiter = ',', value_parser = taint_key)]
+    #[arg(long, value_name = "KEY", value_delimiter = ',', value_parser = parse_taint_key)]
     tolerate: Vec<String>,
     /// The node selector of the replicas (pod.nodeSelector)
-    #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',', value_parser = label)]
+    #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',', value_parser = parse_label)]
     node_selector: Vec<(String, String)>,
     /// Agents provide CNI IPAM (agent.ipam)
     #[arg(long)]
@@ -62,11 +62,11 @@ struct InstallArgs {
     #[arg(long)]
     egress_gateway: bool,
     /// The node selector of the agents (agent.pod.nodeSelector)
-    #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',', value_parser = label)]
+    #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',', value_parser = parse_label)]
     agent_node_selector: Vec<(String, String)>,
 }
 
-fn cluster_id(text: &str) -> Result<String, &'static str> {
+fn parse_cluster_id(text: &str) -> Result<String, &'static str> {
     let is_id = |id: &&str| id.len() == 16 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
     Some(text.trim())
         .filter(is_id)
@@ -74,7 +74,7 @@ fn cluster_id(text: &str) -> Result<String, &'static str> {
         .ok_or("use the 16 hex digits that the status subcommand prints; --context selects a Kubernetes cluster")
 }
 
-fn replicas(text: &str) -> Result<usize, &'static str> {
+fn parse_replica_count(text: &str) -> Result<usize, &'static str> {
     text.parse().ok().filter(|count| [1, 3, 5].contains(count)).ok_or("use 1, 3 or 5")
 }
 
@@ -83,7 +83,7 @@ fn is_label_text(text: &str) -> bool {
     text.chars().all(|c| c.is_ascii_alphanumeric() || "-_./".contains(c))
 }
 
-fn label(text: &str) -> Result<(String, String), &'static str> {
+fn parse_label(text: &str) -> Result<(String, String), &'static str> {
     let pair = text
         .trim()
         .split_once('=')
@@ -91,7 +91,7 @@ fn label(text: &str) -> Result<(String, String), &'static str> {
     pair.map(|(key, value)| (key.to_owned(), value.to_owned())).ok_or("use KEY=VALUE, as in a nodeSelector")
 }
 
-fn taint_key(text: &str) -> Result<String, &'static str> {
+fn parse_taint_key(text: &str) -> Result<String, &'static str> {
     Some(text.trim())
         .filter(|key| is_label_text(key))
         .map(str::to_owned)
@@ -153,9 +153,9 @@ pub async fn run(args: PreflightArgs) -> Result<(), Failure> {
     let items: Vec<Item> = checks.into_iter().map(Item::from).collect();
     let unfit = items.iter().filter(|item| !item.fit).count();
     if args.output == Format::Table {
-        items.iter().try_for_each(|item| say(lines(item)))?;
+        items.iter().try_for_each(|item| print_lines(format_item(item)))?;
     } else {
-        output::value(args.output, &Answer { mode: mode.to_string(), fit: unfit == 0, items })?;
+        output::print_value(args.output, &Answer { mode: mode.to_string(), fit: unfit == 0, items })?;
     }
     if unfit == 0 {
         return Ok(());
@@ -165,7 +165,7 @@ pub async fn run(args: PreflightArgs) -> Result<(), Failure> {
 }
 
 /// Formats a finding in one line, with its remedy below.
-fn lines(item: &Item) -> String {
+fn format_item(item: &Item) -> String {
     let Finding { about, found, todo } = &item.finding;
     let found = holdfast_api::escape::line(found);
     let Some(remedy) = todo.as_ref().or(item.warning.as_ref()) else { return format!("pass    {about}: {found}") };
@@ -175,7 +175,7 @@ fn lines(item: &Item) -> String {
 
 #[test]
 fn the_remedy_is_printed_below_the_finding() {
-    let lines = |finding: Finding| lines(&Check::from(finding).into());
-    assert_eq!(lines(Finding::fit("a", "is good")), "pass    a: is good");
-    assert_eq!(lines(Finding::unfit("a", "is bad", "one\ntwo")), "fail    a: is bad\n          one\n          two");
+    let lines = |finding: Finding| format_item(&Check::from(finding).into());
+    assert_eq!(lines(Finding::passed("a", "is good")), "pass    a: is good");
+    assert_eq!(lines(Finding::failed("a", "is bad", "one\ntwo")), "fail    a: is bad\n          one\n          two");
 }

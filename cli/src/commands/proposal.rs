@@ -62,7 +62,7 @@ impl Target {
             Target::Dry(run) => run,
         };
         let mut results = Vec::new();
-        for request in requests(source, actions) {
+        for request in build_requests(source, actions) {
             results.extend(run.propose(request).await?);
         }
         Ok(results)
@@ -78,7 +78,7 @@ impl Target {
 
     /// Prints the results of commands, and the changes of a dry run. Fails with the text of `refusal` if one was
     /// rejected.
-    pub fn print(
+    pub fn print_outcome(
         self,
         format: Format,
         results: &[v1::CommandResult],
@@ -99,29 +99,29 @@ pub async fn declare(
     actions: &[Action],
 ) -> Result<Vec<v1::CommandResult>, ClientError> {
     let mut results = Vec::new();
-    for request in requests(source, actions) {
+    for request in build_requests(source, actions) {
         results.extend(client.propose_repeatedly(request).await?.results);
     }
     Ok(results)
 }
 
-fn requests(source: &Source, actions: &[Action]) -> impl Iterator<Item = v1::ProposeRequest> {
+fn build_requests(source: &Source, actions: &[Action]) -> impl Iterator<Item = v1::ProposeRequest> {
     let request =
         |batch: &[Action]| v1::ProposeRequest { source: source.to_string(), commands: batch.to_vec().to_message() };
-    batches(actions).into_iter().map(request)
+    split_into_batches(actions).into_iter().map(request)
 }
 
 /// The bytes that a value takes in an entry of the log. Its protobuf message can be half as long.
-pub fn logged_bytes(value: &impl Serialize) -> usize {
+pub fn encoded_log_size(value: &impl Serialize) -> usize {
     codec::encode(Kind::PeerRequest, value).map_or(codec::PAYLOAD_BYTES_MAX, |bytes| bytes.len())
 }
 
 /// Splits commands into proposals within the bounds, each of one kind of command.
-fn batches(actions: &[Action]) -> Vec<&[Action]> {
+fn split_into_batches(actions: &[Action]) -> Vec<&[Action]> {
     let mut batches = Vec::new();
     let (mut start, mut bytes) = (0, 0);
     for (at, action) in actions.iter().enumerate() {
-        let size = logged_bytes(action);
+        let size = encoded_log_size(action);
         let other = std::mem::discriminant(action) != std::mem::discriminant(&actions[start]);
         if other || at - start == COMMANDS_MAX || bytes + size > BYTES_MAX {
             batches.push(&actions[start..at]);
@@ -135,7 +135,7 @@ fn batches(actions: &[Action]) -> Vec<&[Action]> {
 }
 
 /// Proposes an operator's command once. If its outcome is unknown, it is not retried and the exit code is 4.
-pub async fn operate(arguments: &ClientArguments, operation: Operation) -> Result<(), Failure> {
+pub async fn propose_operation(arguments: &ClientArguments, operation: Operation) -> Result<(), Failure> {
     run(arguments, operation, false).await
 }
 
@@ -146,7 +146,7 @@ async fn run(arguments: &ClientArguments, operation: Operation, dry_run: bool) -
         Target::Real(client) => client.propose(request).await?.results,
         Target::Dry(run) => run.propose(request).await?,
     };
-    target.print(arguments.output, &results, |result| result.text.clone())
+    target.print_outcome(arguments.output, &results, |result| result.text.clone())
 }
 
 /// Whether a rule refused the command.
@@ -155,7 +155,7 @@ pub fn is_refused(result: &v1::CommandResult) -> bool {
 }
 
 /// Prints the results of commands. Fails if one was refused.
-pub fn print(format: Format, results: &[v1::CommandResult]) -> Result<(), Failure> {
+pub fn print_outcome(format: Format, results: &[v1::CommandResult]) -> Result<(), Failure> {
     print_results(format, results)?;
     fail_if_refused(results, |result| result.text.clone())
 }
@@ -171,8 +171,8 @@ fn print_results(format: Format, results: &[v1::CommandResult]) -> Result<(), Fa
         results: Vec<Json>,
     }
     match format {
-        Format::Table => results.iter().filter(|it| !is_refused(it)).try_for_each(|it| output::say(&it.text)),
-        format => output::value(format, &Results { results: Json::all(results) }),
+        Format::Table => results.iter().filter(|it| !is_refused(it)).try_for_each(|it| output::print_lines(&it.text)),
+        format => output::print_value(format, &Results { results: Json::from_messages(results) }),
     }
 }
 
@@ -185,19 +185,20 @@ fn print_dry_run(format: Format, results: &[v1::CommandResult], run: DryRun) -> 
         results: Vec<Json>,
         changes: Vec<Json>,
     }
-    let (header, changes) = finish(run);
+    let (header, changes) = end_dry_run(run);
     if format != Format::Table {
-        let (header, results, changes) = (Json::of(&header), Json::all(results), Json::all(&changes));
-        return output::value(format, &Report { dry_run: true, header, results, changes });
+        let (header, results, changes) =
+            (Json::from_message(&header), Json::from_messages(results), Json::from_messages(&changes));
+        return output::print_value(format, &Report { dry_run: true, header, results, changes });
     }
     print_results(format, results)?;
     let end = if changes.is_empty() { "nothing would change" } else { "these changes would be made:" };
-    output::say(format_args!("dry run at revision {}: {end}", header.revision))?;
-    changes.iter().try_for_each(|change| output::say_line(format_args!("  {}", change.text)))
+    output::print_lines(format_args!("dry run at revision {}: {end}", header.revision))?;
+    changes.iter().try_for_each(|change| output::print_line(format_args!("  {}", change.text)))
 }
 
 /// Ends the dry run, so that the replica frees its copy without waiting for a slow reader of the output.
-fn finish(run: DryRun) -> (v1::Header, Vec<v1::Change>) {
+fn end_dry_run(run: DryRun) -> (v1::Header, Vec<v1::Change>) {
     (run.header, run.changes)
 }
 
@@ -213,8 +214,8 @@ mod tests {
         let egress = |text: usize| Action::DeleteEgress(DeleteEgress { name: "x".repeat(text).into(), uid: "".into() });
         let mut actions: Vec<Action> = (0..=COMMANDS_MAX).map(node).collect();
         actions.extend([egress(BYTES_MAX / 2), egress(BYTES_MAX / 2 + 1), egress(1)]);
-        let sizes: Vec<usize> = batches(&actions).iter().map(|batch| batch.len()).collect();
+        let sizes: Vec<usize> = split_into_batches(&actions).iter().map(|batch| batch.len()).collect();
         assert_eq!(sizes, [COMMANDS_MAX, 1, 1, 2]);
-        assert!(batches(&[]).is_empty());
+        assert!(split_into_batches(&[]).is_empty());
     }
 }

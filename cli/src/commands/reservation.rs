@@ -5,7 +5,7 @@ use holdfast_api::v1::command::Action;
 use holdfast_api::{Client, v1};
 use holdfast_server::wire::words::counted;
 
-use super::arguments::{ClientArguments, Reading};
+use super::arguments::{ClientArguments, ReadOptions};
 use super::list_view::{self, Fetched, ListOptions, ListView};
 use super::names::{Namespaced, StatefulSetName};
 use super::proposal;
@@ -40,7 +40,7 @@ RETAINED counts the ordinals that keep IPs without using them, and shows until w
         #[command(flatten)]
         name: StatefulSetName,
         #[command(flatten)]
-        reading: Reading,
+        reading: ReadOptions,
     },
     /// Release the retained IPs of a StatefulSet
     ///
@@ -56,17 +56,17 @@ RETAINED counts the ordinals that keep IPs without using them, and shows until w
 }
 
 /// The maximum number of blocks in a row. `reservation get -o json` has all.
-const BLOCKS_SHOWN: usize = 6;
+const LISTED_BLOCKS_MAX: usize = 6;
 
-fn blocks(it: &v1::Reservation) -> String {
-    let mut blocks: Vec<String> = it.blocks.iter().take(BLOCKS_SHOWN).map(|block| block.text.clone()).collect();
+fn format_blocks(it: &v1::Reservation) -> String {
+    let mut blocks: Vec<String> = it.blocks.iter().take(LISTED_BLOCKS_MAX).map(|block| block.text.clone()).collect();
     let more = (it.block_count as usize).saturating_sub(blocks.len());
     blocks.extend((more > 0).then(|| format!("and {more} more")));
     blocks.join(", ")
 }
 
 /// `2 until 2126-11-30T08:00:00.123Z`.
-fn retained(it: &v1::Reservation) -> String {
+fn format_retained(it: &v1::Reservation) -> String {
     match (it.retained, &it.retained_until) {
         (0, _) => String::new(),
         (retained, None) => retained.to_string(),
@@ -82,7 +82,7 @@ impl ListView for v1::Reservation {
         format!("{}/{}", self.namespace, self.name)
     }
 
-    fn lines(&self) -> Vec<Vec<String>> {
+    fn rows(&self) -> Vec<Vec<String>> {
         let phase = match self.remaining {
             0 => self.phase.clone(),
             left => format!("{}, {} left", self.phase, counted(left, "ordinal", "ordinals")),
@@ -93,9 +93,9 @@ impl ListView for v1::Reservation {
             self.replicas.map(|replicas| replicas.to_string()).unwrap_or_default(),
             self.addresses.to_string(),
             self.pods.to_string(),
-            blocks(self),
+            format_blocks(self),
             self.headroom.join(", "),
-            retained(self),
+            format_retained(self),
             self.waiting.as_ref().map(|wait| wait.text.clone()).unwrap_or_default(),
         ]]
     }
@@ -114,13 +114,13 @@ impl ListView for v1::Reservation {
 }
 
 /// All reservations, or those of one namespace, or one with its ordinals.
-pub async fn fetch(client: &Client, namespace: &str, name: &str, reading: Reading) -> Fetched<v1::Reservation> {
+pub async fn fetch(client: &Client, namespace: &str, name: &str, reading: ReadOptions) -> Fetched<v1::Reservation> {
     let page = async |read| {
         let request = v1::ListReservationsRequest { read, namespace: namespace.to_owned(), name: name.to_owned() };
         let answer = client.list_reservations(request).await?;
         Ok((answer.header, answer.items, answer.next_page_token))
     };
-    reading.pages(page).await
+    reading.fetch_all_pages(page).await
 }
 
 /// Runs the subcommand.
@@ -129,12 +129,12 @@ pub async fn run(arguments: &ClientArguments, verb: ReservationVerb) -> Result<(
         ReservationVerb::List { namespace, options } => {
             let namespace = namespace.unwrap_or_default();
             let fetch = async |client: &Client| fetch(client, &namespace, "", options.reading).await;
-            list_view::list(arguments, options, fetch).await
+            list_view::fetch_and_print(arguments, options, fetch).await
         }
         ReservationVerb::Get { name, reading } => {
             let (name, client) = (name.resolve()?, arguments.client().await?);
             let mut found = (v1::Header::default(), Vec::new());
-            for one in with_networks(&client, &name, reading).await? {
+            for one in find_network_reservations(&client, &name, reading).await? {
                 let (header, parts) = fetch(&client, &one.namespace, &one.name, reading).await?;
                 found.0 = header;
                 // Later pages have more of its ordinals.
@@ -143,14 +143,18 @@ pub async fn run(arguments: &ClientArguments, verb: ReservationVerb) -> Result<(
                     whole
                 }));
             }
-            list_view::get(arguments, reading, ("reservation", &name.to_string()), found)
+            list_view::print_item(arguments, reading, ("reservation", &name.to_string()), found)
         }
-        ReservationVerb::Release { name, ordinal } => release(arguments, name.resolve()?, ordinal).await,
+        ReservationVerb::Release { name, ordinal } => release_retained(arguments, name.resolve()?, ordinal).await,
     }
 }
 
 /// The reservations of a StatefulSet on all its networks. If there is none, the name itself.
-async fn with_networks(client: &Client, set: &Namespaced, reading: Reading) -> Result<Vec<Namespaced>, Failure> {
+async fn find_network_reservations(
+    client: &Client,
+    set: &Namespaced,
+    reading: ReadOptions,
+) -> Result<Vec<Namespaced>, Failure> {
     let (_, all) = fetch(client, &set.namespace, "", reading).await?;
     let own = all.into_iter().filter(|it| it.name == set.name || it.name.split('@').next() == Some(&set.name));
     let own: Vec<Namespaced> = own.map(|it| Namespaced { namespace: it.namespace, name: it.name }).collect();
@@ -159,14 +163,14 @@ async fn with_networks(client: &Client, set: &Namespaced, reading: Reading) -> R
 
 /// Releases retained addresses. One command releases at most one log entry's worth, so it is repeated until none is
 /// left.
-async fn release(arguments: &ClientArguments, name: Namespaced, ordinal: Option<u32>) -> Result<(), Failure> {
+async fn release_retained(arguments: &ClientArguments, name: Namespaced, ordinal: Option<u32>) -> Result<(), Failure> {
     let client = arguments.client().await?;
     let command = |name: Namespaced| {
-        let release = v1::ReleaseRetained { id: Some(name.reference("StatefulSet")), ordinal };
+        let release = v1::ReleaseRetained { id: Some(name.into_reference("StatefulSet")), ordinal };
         v1::Command { action: Some(Action::ReleaseRetained(release)) }
     };
     let mut results = Vec::new();
-    for command in with_networks(&client, &name, Reading::default()).await?.into_iter().map(command) {
+    for command in find_network_reservations(&client, &name, ReadOptions::default()).await?.into_iter().map(command) {
         loop {
             let request = v1::ProposeRequest { source: String::new(), commands: vec![command.clone()] };
             let answered = client.propose(request).await?.results;
@@ -176,7 +180,7 @@ async fn release(arguments: &ClientArguments, name: Namespaced, ordinal: Option<
             }
         }
     }
-    proposal::print(arguments.output, &results)
+    proposal::print_outcome(arguments.output, &results)
 }
 
 #[cfg(test)]
@@ -187,7 +191,7 @@ mod tests {
     fn a_progressing_reservation_shows_its_remaining_ordinals() {
         let shown = |remaining| {
             let it = v1::Reservation { phase: "Progressing".into(), remaining, ..v1::Reservation::default() };
-            it.lines()[0][1].clone()
+            it.rows()[0][1].clone()
         };
         let expected = ["Progressing", "Progressing, 1 ordinal left", "Progressing, 1200 ordinals left"];
         assert_eq!([0, 1, 1_200].map(shown), expected);

@@ -14,36 +14,36 @@ use super::table::Table;
 use crate::failure::Failure;
 
 /// The responses of all endpoints.
-pub struct Answers<T> {
+pub struct Responses<T> {
     /// Each endpoint that responded, with its response.
     pub answered: Vec<(String, T)>,
-    unreachable: Vec<Silent>,
+    unreachable: Vec<UnreachableEndpoint>,
     /// A cluster-wide result, for JSON and YAML output.
     pub group: Option<Json>,
 }
 
 #[derive(Serialize)]
-struct Silent {
+struct UnreachableEndpoint {
     endpoint: String,
     why: String,
 }
 
-impl<T: Message + Name> Answers<T> {
+impl<T: Message + Name> Responses<T> {
     /// Queries each endpoint. Fails only if none responds.
-    pub async fn of(
+    pub async fn query_all(
         arguments: &ClientArguments,
         ask: impl AsyncFn(&Client) -> Result<T, ClientError>,
-    ) -> Result<Answers<T>, Failure> {
-        Answers::within(arguments.timeout, arguments, ask).await
+    ) -> Result<Responses<T>, Failure> {
+        Responses::query_all_with_grace(arguments.timeout, arguments, ask).await
     }
 
     /// Queries each endpoint. Once one has responded, the others have only `grace` left.
-    pub async fn within(
+    pub async fn query_all_with_grace(
         grace: Duration,
         arguments: &ClientArguments,
         ask: impl AsyncFn(&Client) -> Result<T, ClientError>,
-    ) -> Result<Answers<T>, Failure> {
-        let clients = arguments.group().await?.each()?;
+    ) -> Result<Responses<T>, Failure> {
+        let clients = arguments.resolve_replicas().await?.client_per_endpoint()?;
         let (any_answered, _) = watch::channel(false);
         let one = async |(endpoint, client): &(String, Client)| {
             let mut seen = any_answered.subscribe();
@@ -73,7 +73,7 @@ impl<T: Message + Name> Answers<T> {
                         ClientError::Unreachable { tried } if tried.len() == 1 => tried[0].1.clone(),
                         error => error.to_string(),
                     };
-                    unreachable.push(Silent { endpoint, why });
+                    unreachable.push(UnreachableEndpoint { endpoint, why });
                     last = Some(error);
                 }
             }
@@ -84,7 +84,7 @@ impl<T: Message + Name> Answers<T> {
                 Err(ClientError::Unreachable { tried }.into())
             }
             Some(error) if answered.is_empty() => Err(error.into()),
-            _ => Ok(Answers { answered, unreachable, group: None }),
+            _ => Ok(Responses { answered, unreachable, group: None }),
         }
     }
 
@@ -105,21 +105,24 @@ impl<T: Message + Name> Answers<T> {
         #[derive(Serialize)]
         struct Whole<'a> {
             items: Vec<Item<'a>>,
-            unreachable: &'a [Silent],
+            unreachable: &'a [UnreachableEndpoint],
             #[serde(skip_serializing_if = "Option::is_none")]
             group: Option<&'a Json>,
         }
-        if !arguments.for_people() {
-            let items =
-                self.answered.iter().map(|(endpoint, answer)| Item { endpoint, fields: Json::of(answer) }).collect();
+        if !arguments.is_table_output() {
+            let items = self
+                .answered
+                .iter()
+                .map(|(endpoint, answer)| Item { endpoint, fields: Json::from_message(answer) })
+                .collect();
             let whole = Whole { items, unreachable: &self.unreachable, group: self.group.as_ref() };
-            return output::value(arguments.output, &whole);
+            return output::print_value(arguments.output, &whole);
         }
         let mut table = Table::new(headers);
         self.answered.iter().for_each(|(endpoint, answer)| table.push(line(endpoint, answer)));
-        output::say(table)?;
-        for Silent { endpoint, why } in &self.unreachable {
-            output::remark(format_args!("{endpoint} is unreachable: {why}"));
+        output::print_lines(table)?;
+        for UnreachableEndpoint { endpoint, why } in &self.unreachable {
+            output::eprint_line(format_args!("{endpoint} is unreachable: {why}"));
         }
         Ok(())
     }

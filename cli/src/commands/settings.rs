@@ -5,7 +5,7 @@ use holdfast_api::v1::{self, command::Action};
 use holdfast_k8s_translate::duration;
 use serde::Serialize;
 
-use super::arguments::{ClientArguments, Reading};
+use super::arguments::{ClientArguments, ReadOptions};
 use super::output::{self, Json};
 use super::proposal::WithDryRun;
 use super::table::Table;
@@ -21,7 +21,7 @@ pub enum SettingsVerb {
     #[command(visible_alias = "show")]
     Get {
         #[command(flatten)]
-        reading: Reading,
+        reading: ReadOptions,
     },
     /// Change the given settings and keep the others
     ///
@@ -55,7 +55,7 @@ struct Named {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1_000..=100_000_000))]
     history_rows: Option<u64>,
     /// How long to keep history, at least 60s [initially: 90d]
-    #[arg(long, value_name = "DURATION", value_parser = history_age)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_history_age)]
     history_age: Option<String>,
     /// The most replicas per StatefulSet, 1 to 100000; existing larger ones are kept [initially: 10000]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100_000))]
@@ -75,23 +75,23 @@ struct Named {
     /// The longest that an IP is kept for a deleted Pod that may still be running, 0s to 365d [initially: 7d]
     ///
     /// A change applies to Pods that are lost afterwards. It does not limit how long an attachment keeps an IP.
-    #[arg(long, value_name = "DURATION", value_parser = lost_pod_age)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_lost_pod_age)]
     lost_pod_age: Option<String>,
 }
 
 /// Parses `--history-age`. It is sent with a single unit, which every release can read.
-fn history_age(text: &str) -> Result<String, &'static str> {
+fn parse_history_age(text: &str) -> Result<String, &'static str> {
     let age = duration::parse(text).filter(|millis| *millis >= 60_000);
     age.map(duration::format).ok_or("expected a duration such as 90d, at least 60s")
 }
 
-fn lost_pod_age(text: &str) -> Result<String, &'static str> {
+fn parse_lost_pod_age(text: &str) -> Result<String, &'static str> {
     let age = duration::parse(text).filter(|millis| *millis <= 365 * 24 * 60 * 60 * 1000);
     age.map(duration::format).ok_or("expected a duration such as 7d, at most 365d")
 }
 
 impl SetArgs {
-    fn put(self) -> v1::PutSettings {
+    fn into_message(self) -> v1::PutSettings {
         let it = self.named;
         let settings = v1::Settings {
             policy: it.policy,
@@ -110,12 +110,12 @@ impl SetArgs {
 
 impl From<SetArgs> for Action {
     fn from(args: SetArgs) -> Action {
-        Action::PutSettings(args.put())
+        Action::PutSettings(args.into_message())
     }
 }
 
 /// Lists each setting by the name of its flag.
-fn table(settings: &v1::Settings) -> Table {
+fn settings_table(settings: &v1::Settings) -> Table {
     let number = |number: Option<u64>| number.unwrap_or_default().to_string();
     let percent = format!("{}%", settings.unready_share.unwrap_or_default());
     let hold = settings.rules_hold.filter(|rules| *rules > 0).map_or("none".to_owned(), |rules| rules.to_string());
@@ -137,7 +137,7 @@ fn table(settings: &v1::Settings) -> Table {
 }
 
 /// Warns if a version hold does not keep a rollback possible.
-fn warn_of_hold(hold: u32, &v1::RulesStatus { in_force, known, .. }: &v1::RulesStatus) -> Option<String> {
+fn version_hold_warning(hold: u32, &v1::RulesStatus { in_force, known, .. }: &v1::RulesStatus) -> Option<String> {
     if (1..in_force).contains(&hold) {
         return Some(format!(
             "warning: the cluster version is already {in_force}, and a hold never lowers it: only a backup leads back to {hold}"
@@ -161,18 +161,22 @@ pub async fn run(arguments: &ClientArguments, verb: SettingsVerb) -> Result<(), 
             if let Some(hold) = set.args.named.rules_hold {
                 // The proposal reports a controller that does not answer.
                 let status = arguments.client().await?.status(v1::StatusRequest {}).await.unwrap_or_default();
-                status.rules.and_then(|rules| warn_of_hold(hold, &rules)).iter().for_each(output::remark);
+                status.rules.and_then(|rules| version_hold_warning(hold, &rules)).iter().for_each(output::eprint_line);
             }
             return set.run(arguments).await;
         }
     };
-    let answer = arguments.client().await?.get_settings(v1::GetSettingsRequest { read: Some(reading.read()) }).await?;
+    let answer =
+        arguments.client().await?.get_settings(v1::GetSettingsRequest { read: Some(reading.to_message()) }).await?;
     let (header, settings) = (answer.header.unwrap_or_default(), answer.settings.unwrap_or_default());
-    reading.remark(&header);
-    if arguments.for_people() {
-        return output::say(table(&settings));
+    reading.print_staleness(&header);
+    if arguments.is_table_output() {
+        return output::print_lines(settings_table(&settings));
     }
-    output::value(arguments.output, &Settings { header: Json::of(&header), settings: Json::of(&settings) })
+    output::print_value(
+        arguments.output,
+        &Settings { header: Json::from_message(&header), settings: Json::from_message(&settings) },
+    )
 }
 
 #[cfg(test)]
@@ -189,12 +193,13 @@ mod tests {
 
     fn put(flags: &[&str]) -> Result<v1::PutSettings, String> {
         let line = Line::try_parse_from(std::iter::once(&"set").chain(flags));
-        line.map(|line| line.args.put()).map_err(|error| error.to_string())
+        line.map(|line| line.args.into_message()).map_err(|error| error.to_string())
     }
 
     #[test]
     fn a_hold_that_allows_no_rollback_gets_a_warning() {
-        let warn = |hold, in_force| warn_of_hold(hold, &v1::RulesStatus { in_force, known: 3, held_back: Vec::new() });
+        let warn =
+            |hold, in_force| version_hold_warning(hold, &v1::RulesStatus { in_force, known: 3, held_back: Vec::new() });
         assert_eq!([warn(2, 2), warn(3, 3), warn(0, 3)], [None, None, None]);
         for (hold, in_force, text) in [(2, 3, "already 3"), (0, 2, "from 2 to 3 after"), (9, 1, "from 1 to 3 now")] {
             assert!(warn(hold, in_force).is_some_and(|it| it.contains(text)), "{hold} at {in_force}");
@@ -225,7 +230,7 @@ mod tests {
             rules_hold: Some(7),
             lost_pod_age: Some("365d".into()),
         };
-        let table = table(&settings).to_string();
+        let table = settings_table(&settings).to_string();
         for (flag, value) in flags {
             assert!(table.lines().any(|line| line.starts_with(&flag[2..]) && line.contains(value)), "{flag}: {table}");
         }

@@ -12,7 +12,7 @@ use holdfast_raft::Contents;
 use super::arguments::ClientArguments;
 use super::backup_file::{self, Destination};
 use super::output::{self, Format};
-use super::responses::Answers;
+use super::responses::Responses;
 use super::restore::{DataDir, RestoreArgs, restore};
 use super::table::Table;
 use crate::failure::Failure;
@@ -94,45 +94,48 @@ pub async fn run(args: SnapshotArgs) -> Result<(), Failure> {
         SnapshotVerb::Take(arguments) => {
             // This fails if the endpoints belong to several Raft clusters.
             arguments.client().await?;
-            let answers = Answers::of(&arguments, async |client| client.snapshot(v1::SnapshotRequest {}).await).await?;
+            let answers =
+                Responses::query_all(&arguments, async |client| client.snapshot(v1::SnapshotRequest {}).await).await?;
             answers.print(&arguments, &["ENDPOINT", "INDEX"], |at, it| vec![at.to_owned(), it.index.to_string()])
         }
         SnapshotVerb::Save { file, stale, arguments } => {
-            let destination = Destination::of(&file)?;
-            let contents = save(&arguments.client().await?, &destination, stale).await?;
-            let summary = summary(&contents, arguments.output)?;
+            let destination = Destination::from_path(&file)?;
+            let contents = save_snapshot(&arguments.client().await?, &destination, stale).await?;
+            let summary = format_summary(&contents, arguments.output)?;
             if matches!(destination, Destination::Stdout) {
-                output::remarks(summary);
+                output::eprint_lines(summary);
                 return Ok(());
             }
-            output::say(summary)
+            output::print_lines(summary)
         }
-        SnapshotVerb::Inspect { file, output } => output::say(summary(&inspect(&file)?, output)?),
+        SnapshotVerb::Inspect { file, output } => {
+            output::print_lines(format_summary(&inspect_snapshot(&file)?, output)?)
+        }
         SnapshotVerb::Restore(args) => restore(args).await,
         SnapshotVerb::SetAside { data_dir } => DataDir::lock(&data_dir)?.set_aside(),
     }
 }
 
 /// Receives a snapshot, verifies it, and delivers it.
-async fn save(client: &Client, destination: &Destination, stale: bool) -> Result<Contents, Failure> {
-    let mut file = destination.temporary()?;
+async fn save_snapshot(client: &Client, destination: &Destination, stale: bool) -> Result<Contents, Failure> {
+    let mut file = destination.create_temp_file()?;
     let mut parts = client.snapshot_save(stale).await?;
     while let Some(next) = parts.message().await.map_err(|status| Failure::Replica(status.message().to_owned()))? {
         file.write_all(&next.data)?;
     }
     let contents = Contents::read(file.path())?;
-    destination.deliver(file)?;
+    destination.write_backup(file)?;
     Ok(contents)
 }
 
-fn inspect(path: &Path) -> Result<Contents, Failure> {
-    let Some(mut stream) = backup_file::stream(path)? else { return Ok(Contents::read(path)?) };
-    let mut copy = backup_file::spool()?;
+fn inspect_snapshot(path: &Path) -> Result<Contents, Failure> {
+    let Some(mut stream) = backup_file::open_if_stream(path)? else { return Ok(Contents::read(path)?) };
+    let mut copy = backup_file::create_spool_file()?;
     std::io::copy(&mut stream, &mut copy)?;
     Ok(Contents::read(copy.path())?)
 }
 
-fn summary(it: &Contents, format: Format) -> Result<String, Failure> {
+fn format_summary(it: &Contents, format: Format) -> Result<String, Failure> {
     match format {
         Format::Json => return Ok(text::to_json(it)?.trim_end().to_owned()),
         Format::Yaml => return Ok(text::to_yaml(it)?.trim_end().to_owned()),

@@ -21,7 +21,7 @@ impl Table {
     }
 
     /// The width of each column, at least that in `before`.
-    pub fn widths(&self, before: &[usize]) -> Vec<usize> {
+    pub fn column_widths(&self, before: &[usize]) -> Vec<usize> {
         let width = |column: usize| {
             let cells = self.lines.iter().filter_map(|line| line.get(column));
             let widest = cells.chain(self.headers.get(column)).map(|cell| cell.chars().count()).max();
@@ -31,20 +31,20 @@ impl Table {
     }
 
     /// The text, without a newline at its end.
-    pub fn text(&self, widths: &[usize], with_headers: bool) -> String {
+    pub fn render(&self, widths: &[usize], with_headers: bool) -> String {
         let headers = with_headers.then_some(&self.headers);
-        let lines = headers.into_iter().chain(&self.lines).map(|line| aligned(line, widths));
+        let lines = headers.into_iter().chain(&self.lines).map(|line| align_cells(line, widths));
         lines.collect::<Vec<_>>().join("\n")
     }
 }
 
 impl std::fmt::Display for Table {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.text(&self.widths(&[]), true))
+        f.write_str(&self.render(&self.column_widths(&[]), true))
     }
 }
 
-fn aligned(cells: &[String], widths: &[usize]) -> String {
+fn align_cells(cells: &[String], widths: &[usize]) -> String {
     let mut text = String::new();
     for (cell, width) in cells.iter().zip(widths) {
         let cell = if cell.is_empty() { "-" } else { cell };

@@ -5,9 +5,9 @@ use std::net::IpAddr;
 use clap::Args;
 use holdfast_api::v1;
 
-use super::arguments::{ClientArguments, Reading};
+use super::arguments::{ClientArguments, ReadOptions};
 use super::filters;
-use super::names::{Namespaced, PoolKind, address, reference};
+use super::names::{Namespaced, PoolKind, parse_address, reference};
 use super::output::{self, Format, Json};
 use crate::failure::Failure;
 
@@ -18,7 +18,7 @@ pub struct WatchArgs {
     #[arg(long, value_name = "REVISION")]
     after: Option<u64>,
     /// Only changes to this IP
-    #[arg(long, value_parser = address)]
+    #[arg(long, value_parser = parse_address)]
     address: Vec<IpAddr>,
     /// Only changes to this Egress
     #[arg(long)]
@@ -47,14 +47,14 @@ pub struct WatchArgs {
 }
 
 impl WatchArgs {
-    fn request(self) -> v1::WatchRequest {
+    fn into_request(self) -> v1::WatchRequest {
         let of = (self.egress.into_iter().map(|name| reference("Egress", name)))
             .chain(self.node.into_iter().map(|name| reference("Node", name)))
             .chain(self.owner.into_iter().map(|name| reference("Owner", name)))
             .chain(self.address.into_iter().map(|address| reference("Address", address.to_string())))
             .chain(self.pool.into_iter().map(|name| PoolKind::reference(self.kind, name)))
-            .chain(self.reservation.into_iter().map(|name| name.reference("StatefulSet")))
-            .chain(self.pod.into_iter().map(|name| name.reference("Pod")));
+            .chain(self.reservation.into_iter().map(|name| name.into_reference("StatefulSet")))
+            .chain(self.pod.into_iter().map(|name| name.into_reference("Pod")));
         v1::WatchRequest { after_revision: self.after, of: of.collect() }
     }
 }
@@ -70,21 +70,21 @@ pub fn line(change: &v1::Change) -> String {
 /// Runs the subcommand.
 pub async fn run(arguments: &ClientArguments, args: WatchArgs) -> Result<(), Failure> {
     let mut left = args.limit.unwrap_or(u64::MAX);
-    let (client, request) = (arguments.client().await?, args.request());
+    let (client, request) = (arguments.client().await?, args.into_request());
     let of = request.of.clone();
     let mut watch = client.watch(request);
     // The watch does not wait for this, so that it misses no change.
     tokio::spawn(async move {
-        if let Some(unknown) = filters::unknown(&client, &of, Reading { stale: true }).await {
-            output::remark(format_args!("warning: {unknown}"));
+        if let Some(unknown) = filters::find_unknown_filter(&client, &of, ReadOptions { stale: true }).await {
+            output::eprint_line(format_args!("warning: {unknown}"));
         }
     });
-    output::until_closed();
+    output::exit_on_closed_stdout();
     while left > 0 {
         for change in watch.next().await?.changes {
             match arguments.output {
-                Format::Table => output::say(line(&change))?,
-                format => output::next_value(format, &Json::of(&change))?,
+                Format::Table => output::print_lines(line(&change))?,
+                format => output::print_stream_value(format, &Json::from_message(&change))?,
             }
             left -= 1;
             if left == 0 {

@@ -3,7 +3,7 @@
 use holdfast_bridge::session::group_lease::{self, GroupLease};
 use holdfast_server::kubeconfig::Kubeconfig;
 
-use crate::commands::remark;
+use crate::commands::eprint_line;
 use crate::failure::Failure;
 
 /// The cluster of the current kubeconfig.
@@ -13,10 +13,10 @@ pub struct Cluster {
 
 impl Cluster {
     /// Connects, and fails if another controller serves the cluster. The Lease of a killed controller lasts for 30 s.
-    pub async fn unserved() -> Result<Cluster, Failure> {
+    pub async fn connect_if_lease_is_free() -> Result<Cluster, Failure> {
         let client = Kubeconfig::default().client().await?;
         let is_served = group_lease::serving(&client, |holder| {
-            remark(format_args!("{holder} holds the Lease; waiting up to 30 s to see if it is still running"));
+            eprint_line(format_args!("{holder} holds the Lease; waiting up to 30 s to see if it is still running"));
         });
         match is_served.await {
             Ok(None) => Ok(Cluster { client }),
@@ -29,7 +29,7 @@ impl Cluster {
     }
 
     /// Releases the Lease, so that the next `holdfast dev` need not wait.
-    pub async fn release(&self, group: &str) {
+    pub async fn release_lease(&self, group: &str) {
         GroupLease::new(&self.client, group).release().await;
     }
 }

@@ -12,16 +12,16 @@ use notify::event::{AccessKind, AccessMode};
 use notify::{EventKind, RecursiveMode, Watcher};
 use tokio::sync::mpsc;
 
-use crate::commands::{Input, declare, is_refused, remarks};
+use crate::commands::{Input, declare, eprint_lines, is_refused};
 use crate::failure::Failure;
 
 /// The deadline of each call to the replicas.
-pub const CALL: Duration = Duration::from_secs(30);
+pub const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Files are read after this long without a write: an editor may write several times.
-const QUIET: Duration = Duration::from_millis(100);
+const DEBOUNCE: Duration = Duration::from_millis(100);
 
 /// Applies manifest files, and remembers the commands that it has proposed.
-pub struct Applied {
+pub struct Applier {
     client: Client,
     /// One of the replicas. Its ledger has the earlier declarations.
     node: Node,
@@ -41,13 +41,13 @@ pub struct Outcome {
     pub proposed: usize,
 }
 
-impl Applied {
-    pub fn new(client: Client, node: Node, source: Source, paths: Vec<PathBuf>, lenient: bool) -> Applied {
-        Applied { client, node, source, paths, lenient, proposed: Vec::new() }
+impl Applier {
+    pub fn new(client: Client, node: Node, source: Source, paths: Vec<PathBuf>, lenient: bool) -> Applier {
+        Applier { client, node, source, paths, lenient, proposed: Vec::new() }
     }
 
     /// Rereads the files and applies the changes.
-    pub async fn again(&mut self) -> Result<Outcome, Failure> {
+    pub async fn reapply(&mut self) -> Result<Outcome, Failure> {
         self.apply(Input::read(&self.paths, &self.source, self.lenient)?).await
     }
 
@@ -70,27 +70,27 @@ impl Applied {
         self.proposed = actions;
         let (refused, accepted): (Vec<_>, Vec<_>) = results.into_iter().partition(is_refused);
         // For example, that a deleted pool is retired until its last address is released.
-        accepted.iter().filter(|result| !result.notes.is_empty()).for_each(|result| remarks(&result.text));
-        let refused = refused.iter().map(|result| input.refusal(result)).collect();
+        accepted.iter().filter(|result| !result.notes.is_empty()).for_each(|result| eprint_lines(&result.text));
+        let refused = refused.iter().map(|result| input.format_rejection(result)).collect();
         Ok(Outcome { objects: plan.declared.len(), refused, proposed: new.len() + deletions.len() })
     }
 
     /// Waits until this replica's ledger has every acknowledged write.
     async fn await_writes(&self) -> Result<(), Failure> {
-        let current = self.node.read_index(Instant::now() + CALL).await;
+        let current = self.node.read_index(Instant::now() + CALL_TIMEOUT).await;
         current.map(drop).map_err(|error| Failure::Replica(error.to_string()))
     }
 }
 
 /// Watches the paths for writes.
-pub struct Files {
+pub struct FileWatcher {
     // Watching ends when this is dropped.
     _watcher: notify::RecommendedWatcher,
     written: mpsc::Receiver<()>,
 }
 
-impl Files {
-    pub fn watch(paths: &[PathBuf]) -> Result<Files, Failure> {
+impl FileWatcher {
+    pub fn start(paths: &[PathBuf]) -> Result<FileWatcher, Failure> {
         // A capacity of one is enough: the notification stands for any number of writes since the last read.
         let (sender, written) = mpsc::channel(1);
         let mut watcher = notify::recommended_watcher(move |event: notify::Result<notify::Event>| {
@@ -101,23 +101,23 @@ impl Files {
                 // A notification is already pending, or the receiver is gone.
             }
         })
-        .map_err(failed)?;
+        .map_err(watch_error)?;
         for path in paths {
             if path.is_dir() {
-                watcher.watch(path, RecursiveMode::Recursive).map_err(failed)?;
+                watcher.watch(path, RecursiveMode::Recursive).map_err(watch_error)?;
             } else {
                 // Editors replace a file by a new one: only a watch of the directory sees that.
                 let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-                watcher.watch(parent.unwrap_or(Path::new(".")), RecursiveMode::NonRecursive).map_err(failed)?;
+                watcher.watch(parent.unwrap_or(Path::new(".")), RecursiveMode::NonRecursive).map_err(watch_error)?;
             }
         }
-        Ok(Files { _watcher: watcher, written })
+        Ok(FileWatcher { _watcher: watcher, written })
     }
 
     /// Waits for a write, and then for the debounce interval. `None`: the watcher has stopped.
     pub async fn written(&mut self) -> Option<()> {
         self.written.recv().await?;
-        while let Ok(more) = tokio::time::timeout(QUIET, self.written.recv()).await {
+        while let Ok(more) = tokio::time::timeout(DEBOUNCE, self.written.recv()).await {
             more?;
         }
         Some(())
@@ -125,6 +125,6 @@ impl Files {
 }
 
 #[allow(clippy::needless_pass_by_value)]
-fn failed(error: notify::Error) -> Failure {
+fn watch_error(error: notify::Error) -> Failure {
     Failure::Replica(format!("watching the files: {error}"))
 }

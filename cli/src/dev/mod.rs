@@ -17,10 +17,10 @@ use holdfast_server::serve::Signals;
 use holdfast_server::wire::words::counted;
 use holdfast_statemachine::Source;
 
-use crate::commands::{self, Format, Reading, remark, remarks, say};
+use crate::commands::{self, Format, ReadOptions, eprint_line, eprint_lines, print_lines};
 use crate::failure::Failure;
 use cluster::Cluster;
-use follow::{Applied, CALL, Files};
+use follow::{Applier, CALL_TIMEOUT, FileWatcher};
 use replicas::Replicas;
 
 /// See `holdfast dev --help`.
@@ -86,7 +86,7 @@ pub async fn run(mut args: DevArgs) -> Result<(), Failure> {
         let given = counted(args.listen.len() as u64, "address", "addresses");
         return Err(Failure::Usage(format!("--listen: {given} given, 3 needed")));
     }
-    commands::until_closed();
+    commands::exit_on_closed_stdout();
     logging::start(args.log_format, &args.log_level)?;
     holdfast_server::grpc::raise_open_files();
     let example = args.example.then(example::unpack).transpose()?;
@@ -97,32 +97,32 @@ pub async fn run(mut args: DevArgs) -> Result<(), Failure> {
     let mut signals = Signals::listen()?;
     let bridge = args.kubernetes.map(|mode| Options { mode: mode.into(), ..Options::default() });
     let cluster = match bridge {
-        Some(_) => Some(Cluster::unserved().await?),
+        Some(_) => Some(Cluster::connect_if_lease_is_free().await?),
         None => None,
     };
     let mut replicas = Replicas::start(args.data.as_deref(), &args.listen, bridge.as_ref()).await?;
     let ended = {
         let addresses = replicas.addresses().to_vec();
-        let client = Client::new(&addresses)?.with_timeout(CALL);
-        let applied = Applied::new(client.clone(), replicas.first(), source, args.paths.clone(), args.lenient);
+        let client = Client::new(&addresses)?.with_timeout(CALL_TIMEOUT);
+        let applied = Applier::new(client.clone(), replicas.first(), source, args.paths.clone(), args.lenient);
         let mut session = DevRun { client, applied };
         tokio::select! {
             ended = session.run(&args, input, &addresses) => ended,
-            failure = replicas.failed() => Err(failure),
+            failure = replicas.await_failure() => Err(failure),
             _ = signals.next() => Ok(()),
         }
     };
     let group = replicas.first().cluster();
     let stopped = replicas.stop().await;
     if let (Some(cluster), Some(group)) = (cluster, group) {
-        cluster.release(&group.to_string()).await;
+        cluster.release_lease(&group.to_string()).await;
     }
     ended.and(stopped)
 }
 
 struct DevRun {
     client: Client,
-    applied: Applied,
+    applied: Applier,
 }
 
 impl DevRun {
@@ -132,19 +132,22 @@ impl DevRun {
             return self.follow_kubernetes(addresses).await;
         }
         // Watching starts before the files are read: no write in between is missed.
-        let files = if args.once { None } else { Some(Files::watch(&args.paths)?) };
+        let files = if args.once { None } else { Some(FileWatcher::start(&args.paths)?) };
         self.set_policy(args.policy.as_deref()).await?;
         let applied = self.applied.apply(input).await?;
         let revision = if args.output == Format::Table {
-            say(format_args!("{} applied to three replicas\n", counted(applied.objects as u64, "object", "objects")))?;
+            print_lines(format_args!(
+                "{} applied to three replicas\n",
+                counted(applied.objects as u64, "object", "objects")
+            ))?;
             let shown = Overview::read(&self.client).await?;
             shown.print(&self.client).await?;
             if !args.once {
-                shown.invite(addresses, &args.paths)?;
+                shown.print_suggestions(addresses, &args.paths)?;
             }
             shown.revision
         } else {
-            commands::value(args.output, &commands::fetch_export(&self.client, Reading::default()).await?)?;
+            commands::print_value(args.output, &commands::fetch_export(&self.client, ReadOptions::default()).await?)?;
             0
         };
         let refused = Failure::Refusals(applied.refused.clone());
@@ -153,9 +156,9 @@ impl DevRun {
             None => Err(refused),
             Some(files) => {
                 if !applied.refused.is_empty() {
-                    remarks(refused);
+                    eprint_lines(refused);
                 }
-                self.follow(files, revision).await
+                self.follow_files(files, revision).await
             }
         }
     }
@@ -176,35 +179,35 @@ impl DevRun {
     async fn print_changes(client: &Client, revision: u64) -> Result<(), Failure> {
         let mut watch = client.watch(v1::WatchRequest { after_revision: Some(revision), of: Vec::new() });
         loop {
-            watch.next().await?.changes.iter().try_for_each(|change| say(commands::change(change)))?;
+            watch.next().await?.changes.iter().try_for_each(|change| print_lines(commands::change(change)))?;
         }
     }
 
     /// Prints every change that the bridge makes.
     async fn follow_kubernetes(&self, addresses: &[String]) -> Result<(), Failure> {
         let endpoints = addresses.join(",");
-        say(format_args!("listening on {endpoints}; watching the Kubernetes API; press Ctrl-C to stop"))?;
+        print_lines(format_args!("listening on {endpoints}; watching the Kubernetes API; press Ctrl-C to stop"))?;
         if addresses != commands::DEFAULT_ENDPOINTS {
-            say(format_args!("  export HOLDFAST_ENDPOINTS={endpoints}"))?;
+            print_lines(format_args!("  export HOLDFAST_ENDPOINTS={endpoints}"))?;
         }
-        say("from another terminal, try:\n  holdfast status\n  kubectl get ipp,eip,eg")?;
+        print_lines("from another terminal, try:\n  holdfast status\n  kubectl get ipp,eip,eg")?;
         Self::print_changes(&self.client, 0).await
     }
 
     /// Prints every change, and applies the files whenever they are written.
-    async fn follow(&mut self, mut files: Files, revision: u64) -> Result<(), Failure> {
+    async fn follow_files(&mut self, mut files: FileWatcher, revision: u64) -> Result<(), Failure> {
         let client = self.client.clone();
         let printing = Self::print_changes(&client, revision);
         let applying = async {
             while files.written().await.is_some() {
-                match self.applied.again().await {
+                match self.applied.reapply().await {
                     Ok(applied) => {
-                        applied.refused.iter().for_each(remarks);
+                        applied.refused.iter().for_each(eprint_lines);
                         let nothing = applied.proposed == 0;
-                        remark(if nothing { "files read: nothing changed" } else { "files read and applied" });
+                        eprint_line(if nothing { "files read: nothing changed" } else { "files read and applied" });
                     }
                     Err(failure @ Failure::Closed) => return Err(failure),
-                    Err(failure) => remarks(failure),
+                    Err(failure) => eprint_lines(failure),
                 }
             }
             Err(Failure::Replica("the files can no longer be watched".to_owned()))
@@ -226,16 +229,16 @@ struct Overview {
 
 impl Overview {
     async fn read(client: &Client) -> Result<Overview, ClientError> {
-        let reading = Reading::default();
+        let reading = ReadOptions::default();
         let (header, pools) = commands::fetch_pools(client, None, "", reading).await?;
         let (_, reservations) = commands::fetch_reservations(client, "", "", reading).await?;
         let (_, nodes) = commands::fetch_nodes(client, "", reading).await?;
         let (_, egresses) = commands::fetch_egresses(client, v1::ListEgressesRequest::default(), reading).await?;
         let tables = [
-            ("POOLS", commands::table(&pools).to_string()),
-            ("RESERVATIONS", commands::table(&reservations).to_string()),
-            ("NODES", commands::table(&nodes).to_string()),
-            ("EGRESSES", commands::table(&egresses).to_string()),
+            ("POOLS", commands::build_table(&pools).to_string()),
+            ("RESERVATIONS", commands::build_table(&reservations).to_string()),
+            ("NODES", commands::build_table(&nodes).to_string()),
+            ("EGRESSES", commands::build_table(&egresses).to_string()),
         ];
         Ok(Overview { revision: header.revision, tables, reservations, egresses })
     }
@@ -243,31 +246,31 @@ impl Overview {
     /// Prints the tables, then explains each egress IP that has no Node.
     async fn print(&self, client: &Client) -> Result<(), Failure> {
         for (title, table) in &self.tables {
-            say(format_args!("{title}\n{table}\n"))?;
+            print_lines(format_args!("{title}\n{table}\n"))?;
         }
         let addresses = self.egresses.iter().flat_map(|egress| &egress.addresses);
         for address in addresses.filter(|it| it.state == "Unplaced").filter_map(|it| it.address.as_ref()) {
-            let answer = commands::fetch_explanations(client, address, "Address", Reading::default()).await?;
-            answer.items.iter().try_for_each(|it| say(format_args!("{}\n", commands::explanation(it))))?;
+            let answer = commands::fetch_explanations(client, address, "Address", ReadOptions::default()).await?;
+            answer.items.iter().try_for_each(|it| print_lines(format_args!("{}\n", commands::explanation(it))))?;
         }
         Ok(())
     }
 
     /// Suggests subcommands to try from another terminal.
-    fn invite(&self, addresses: &[String], paths: &[PathBuf]) -> Result<(), Failure> {
+    fn print_suggestions(&self, addresses: &[String], paths: &[PathBuf]) -> Result<(), Failure> {
         let endpoints = addresses.join(",");
-        say(format_args!("listening on {endpoints}"))?;
-        say("from another terminal, try:")?;
+        print_lines(format_args!("listening on {endpoints}"))?;
+        print_lines("from another terminal, try:")?;
         if addresses != commands::DEFAULT_ENDPOINTS {
-            say(format_args!("  export HOLDFAST_ENDPOINTS={endpoints}"))?;
+            print_lines(format_args!("  export HOLDFAST_ENDPOINTS={endpoints}"))?;
         }
         let waiting = self.reservations.iter().find(|it| it.waiting.is_some()).or(self.reservations.first());
         let explained = waiting.map_or("NAME".to_owned(), |it| format!("{}/{}", it.namespace, it.name));
         let placed = self.egresses.iter().flat_map(|egress| &egress.addresses).find_map(|it| it.node.clone());
-        say("  holdfast egress list --watch")?;
-        say(format_args!("  holdfast explain {explained}"))?;
-        say(format_args!("  holdfast drain {}", placed.unwrap_or_else(|| "NODE".to_owned())))?;
+        print_lines("  holdfast egress list --watch")?;
+        print_lines(format_args!("  holdfast explain {explained}"))?;
+        print_lines(format_args!("  holdfast drain {}", placed.unwrap_or_else(|| "NODE".to_owned())))?;
         let paths: Vec<String> = paths.iter().map(|path| path.display().to_string()).collect();
-        say(format_args!("\nwatching {}; press Ctrl-C to stop", paths.join(" ")))
+        print_lines(format_args!("\nwatching {}; press Ctrl-C to stop", paths.join(" ")))
     }
 }

@@ -16,14 +16,14 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
-use crate::commands::{DEFAULT_ENDPOINTS, remark};
+use crate::commands::{DEFAULT_ENDPOINTS, eprint_line};
 use crate::failure::Failure;
 
 const NAMES: [&str; 3] = ["dev-1", "dev-2", "dev-3"];
 /// The file of a data directory that has the addresses of its replicas.
-const ADDRESSES: &str = "addresses";
+const ADDRESSES_FILE: &str = "addresses";
 /// The timeout for bootstrapping the cluster or electing a leader.
-const READY: Duration = Duration::from_secs(30);
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The three replicas. Their data is removed when they stop, unless `--data` is given.
 pub struct Replicas {
@@ -41,7 +41,7 @@ impl Replicas {
     /// With `kubernetes`, each has a bridge to the Kubernetes API, and the leader's is active.
     pub async fn start(
         data: Option<&Path>,
-        asked: &[HostPort],
+        requested: &[HostPort],
         kubernetes: Option<&Options>,
     ) -> Result<Replicas, Failure> {
         let (directory, root) = if let Some(data) = data {
@@ -52,7 +52,7 @@ impl Replicas {
             let root = directory.path().to_owned();
             (Some(directory), root)
         };
-        let (listeners, addresses) = listen(&root, asked).await?;
+        let (listeners, addresses) = bind_listeners(&root, requested).await?;
         let (stop, _) = watch::channel(false);
         let mut replicas =
             Replicas { nodes: Vec::new(), servers: Vec::new(), stop, addresses, directory, bridges: JoinSet::new() };
@@ -61,9 +61,9 @@ impl Replicas {
                 Some(options) => Some(Bridge::find(options.clone(), None).await?),
                 None => None,
             };
-            replicas.add(name, &root, listener, bridge).await?;
+            replicas.start_replica(name, &root, listener, bridge).await?;
         }
-        let deadline = Instant::now() + READY;
+        let deadline = Instant::now() + READY_TIMEOUT;
         for ready in join_all(replicas.nodes.iter().map(|node| node.ready(deadline))).await {
             ready.map_err(|error| Failure::Replica(error.to_string()))?;
         }
@@ -76,7 +76,7 @@ impl Replicas {
         Ok(replicas)
     }
 
-    async fn add(
+    async fn start_replica(
         &mut self,
         name: &str,
         root: &Path,
@@ -113,7 +113,7 @@ impl Replicas {
     }
 
     /// Waits for a fatal error of any replica.
-    pub async fn failed(&mut self) -> Failure {
+    pub async fn await_failure(&mut self) -> Failure {
         let failed = self.nodes.iter().map(|node| Box::pin(node.fatal()));
         let failed = futures::future::select_all(failed);
         tokio::select! {
@@ -141,34 +141,34 @@ impl Replicas {
 
 /// Binds the first that applies: the addresses recorded in the data directory, the requested ones, the defaults if all
 /// are free, or any free ports.
-async fn listen(root: &Path, asked: &[HostPort]) -> Result<(Vec<TcpListener>, Vec<String>), Failure> {
-    let file: PathBuf = root.join(ADDRESSES);
-    let asked: Vec<&str> = asked.iter().map(HostPort::as_str).collect();
+async fn bind_listeners(root: &Path, requested: &[HostPort]) -> Result<(Vec<TcpListener>, Vec<String>), Failure> {
+    let file: PathBuf = root.join(ADDRESSES_FILE);
+    let requested: Vec<&str> = requested.iter().map(HostPort::as_str).collect();
     if let Ok(text) = std::fs::read_to_string(&file) {
         let addresses: Vec<String> = text.lines().map(str::to_owned).collect();
         if addresses.len() != NAMES.len() {
             return Err(Failure::Replica(format!("{} does not hold three addresses", file.display())));
         }
-        if !asked.is_empty() && asked != addresses {
-            remark(format_args!(
+        if !requested.is_empty() && requested != addresses {
+            eprint_line(format_args!(
                 "warning: --listen has no effect: the replicas in {} keep their addresses",
                 root.display()
             ));
         }
-        let listeners = bind(&addresses).await.map_err(|(address, error)| {
+        let listeners = bind_all(&addresses).await.map_err(|(address, error)| {
             let why = format!("the replicas in {} must listen on {address} again: {error}", root.display());
             Failure::Replica(why)
         })?;
         return Ok((listeners, addresses));
     }
-    let listeners = if asked.is_empty() {
-        match bind(&DEFAULT_ENDPOINTS).await {
+    let listeners = if requested.is_empty() {
+        match bind_all(&DEFAULT_ENDPOINTS).await {
             Ok(listeners) => listeners,
-            Err(_) => bind(&["127.0.0.1:0"; 3]).await.map_err(|(_, error)| Failure::from(error))?,
+            Err(_) => bind_all(&["127.0.0.1:0"; 3]).await.map_err(|(_, error)| Failure::from(error))?,
         }
     } else {
         let refused = |(address, error)| Failure::Replica(format!("--listen {address}: {error}"));
-        bind(&asked).await.map_err(refused)?
+        bind_all(&requested).await.map_err(refused)?
     };
     let addresses = listeners.iter().map(|listener| listener.local_addr().map(|address| address.to_string()));
     let addresses: Vec<String> = addresses.collect::<io::Result<_>>()?;
@@ -176,7 +176,7 @@ async fn listen(root: &Path, asked: &[HostPort]) -> Result<(Vec<TcpListener>, Ve
     Ok((listeners, addresses))
 }
 
-async fn bind(addresses: &[impl AsRef<str>]) -> Result<Vec<TcpListener>, (String, io::Error)> {
+async fn bind_all(addresses: &[impl AsRef<str>]) -> Result<Vec<TcpListener>, (String, io::Error)> {
     let mut listeners = Vec::new();
     for address in addresses {
         let bound = TcpListener::bind(address.as_ref()).await;

@@ -11,7 +11,7 @@ use prometheus_client::registry::Registry;
 
 use super::*;
 use crate::exclusions;
-use crate::features::{Feature, Needs};
+use crate::features::{Feature, RequiredFeatures};
 use crate::health::Health;
 use crate::lease::{Agent, Identity};
 use crate::options::GatewayOptions;
@@ -43,7 +43,7 @@ fn placements() -> Placements {
 }
 
 /// The Node `new` has reported one session that is up and one that is down.
-fn heard(metrics: Metrics) -> Bgp {
+fn bgp_with_report(metrics: Metrics) -> Bgp {
     let peer = |address: &str, state: &str, error: &str| v1::BgpPeerStatus {
         address: address.to_owned(),
         asn: 65_000,
@@ -75,57 +75,58 @@ fn sessions_are_shown_and_counted_until_their_agent_or_the_term_ends() {
             assert!(text.contains(&format!("gateway_bgp_peers{{state=\"{state}\"}} {count}\n")), "{text}");
         }
     };
-    let (mut bgp, decided) = (heard(metrics.clone()), placements());
-    bgp.review(&decided, |_| true);
+    let (mut bgp, placements) = (bgp_with_report(metrics.clone()), placements());
+    bgp.prune_lost_nodes(&placements, |_| true);
     expect_count(1);
     let mut sessions = [session("new"), session("old")];
-    bgp.describe(&mut sessions);
+    bgp.annotate_sessions(&mut sessions);
     assert_eq!(sessions[0].warnings, ["BGP peer 10.0.0.2 (AS 65000) is in state Connect: refused"]);
     assert_eq!([sessions[0].bgp_peers.len(), sessions[1].bgp_peers.len()], [2, 0]);
     let (source, egress_node) = ("192.0.2.1".to_owned(), "new".to_owned());
     let paths = vec![v1::EgressPath { source, egress_node, ..v1::EgressPath::default() }];
-    let explained = bgp.explain(v1::PodEgress { paths, ..v1::PodEgress::default() }, &decided);
+    let explained = bgp.annotate_paths(v1::PodEgress { paths, ..v1::PodEgress::default() }, &placements);
     assert!(explained.paths[0].verdict.contains("1 of the Node's 2 BGP sessions"), "{explained:?}");
     drop(bgp);
     expect_count(0);
-    heard(metrics).review(&decided, |_| false);
+    bgp_with_report(metrics).prune_lost_nodes(&placements, |_| false);
     expect_count(0);
 }
 
 #[test]
 fn an_old_agent_is_excluded_from_a_routed_pool_even_if_no_other_node_is_left() {
-    let (mut bgp, mut decided, now) = (heard(Metrics::default()), placements(), Instant::now());
-    let needs = |bgp: &Bgp| bgp.routed_pools().map(|pool| (pool.clone(), Feature::RoutedIps)).collect::<Needs>();
+    let (mut bgp, mut placements, now) = (bgp_with_report(Metrics::default()), placements(), Instant::now());
+    let needs =
+        |bgp: &Bgp| bgp.routed_pools().map(|pool| (pool.clone(), Feature::RoutedIps)).collect::<RequiredFeatures>();
     // The only newer agent is lost, and its Node is deleted.
-    decided.nodes.remove("new");
-    assert!(!bgp.review(&decided, |_| false));
+    placements.nodes.remove("new");
+    assert!(!bgp.prune_lost_nodes(&placements, |_| false));
     let mut old = Agent::new(None, now);
-    old.open(Identity::default(), Duration::from_secs(3), false);
+    old.open_stream(Identity::default(), Duration::from_secs(3), false);
     old.handle_report(v1::NodeReport { lease: 1, ..v1::NodeReport::default() }, &OPTIONS, false, now);
     let mut agents = BTreeMap::from([(Name::from("old"), old)]);
-    let rows = exclusions::changes(&decided, &agents, &Health::default(), &needs(&bgp), now);
+    let rows = exclusions::compute_changes(&placements, &agents, &Health::default(), &needs(&bgp), now);
     assert_eq!(rows, [(Name::from("old"), BTreeSet::from([Name::from("routed")]))]);
 
     let (mut states, mut sessions) = ([AddressState::Unplaced], [session("old")]);
-    needs(&bgp).explain(&decided, &agents, &mut states);
-    needs(&bgp).describe(&decided, &agents, &mut sessions);
+    needs(&bgp).annotate_states(&placements, &agents, &mut states);
+    needs(&bgp).annotate_sessions(&placements, &agents, &mut sessions);
     let why = "no Node is eligible: pool routed needs routed IPs (BGP): upgrade the agent on old";
     assert_eq!(states, [AddressState::Blocked(why.to_owned())]);
     assert!(sessions[0].warnings[0].ends_with("pool routed: its agent is too old for routed IPs (BGP)"));
 
     // The exclusion outlasts the agent's stream, and ends when the pool is routed nowhere.
-    decided.exclusions.extend(rows);
-    agents.values_mut().for_each(Agent::close);
-    assert!(exclusions::changes(&decided, &agents, &Health::default(), &needs(&bgp), now).is_empty());
+    placements.exclusions.extend(rows);
+    agents.values_mut().for_each(Agent::close_stream);
+    assert!(exclusions::compute_changes(&placements, &agents, &Health::default(), &needs(&bgp), now).is_empty());
     assert!(bgp.handle_report(&"new".into(), &mut v1::NodeHealth::default()));
-    let rows = exclusions::changes(&decided, &agents, &Health::default(), &needs(&bgp), now);
+    let rows = exclusions::compute_changes(&placements, &agents, &Health::default(), &needs(&bgp), now);
     assert_eq!(rows, [(Name::from("old"), BTreeSet::new())]);
 }
 
 #[test]
 fn an_order_does_not_print_its_passwords() {
     let peer = v1::bgp_config::Peer { asn: 65_000, password: vec![201; 3], ..Default::default() };
-    let bgp = Some(v1::BgpConfig { peers: vec![peer], ..message(SpeakerConfig::Off) });
+    let bgp = Some(v1::BgpConfig { peers: vec![peer], ..to_bgp_config(SpeakerConfig::Off) });
     let printed = format!("{:?}", v1::NodeOrder { bgp, ..v1::NodeOrder::default() });
     assert!(printed.contains("65000") && !printed.contains("201"), "{printed}");
 }

@@ -11,7 +11,7 @@ use holdfast_statemachine::Name;
 
 use super::Coordinator;
 use crate::explain::Explainer;
-use crate::features::{Feature, Needs};
+use crate::features::{Feature, RequiredFeatures};
 use crate::messages::Turn;
 use crate::placements::Item;
 use crate::ports::SharedPorts;
@@ -20,17 +20,17 @@ use crate::sessions::AddressState;
 
 impl Coordinator {
     pub(super) fn assign_ips(&mut self, turn: Turn) {
-        let states = self.sessions.assign(&self.decided);
+        let states = self.sessions.assign_ips(&self.placements);
         self.has_deferred_change = false;
-        self.sessions.update_watchlist(&self.decided, &states, turn.now);
+        self.sessions.update_watchlist(&self.placements, &states, turn.now);
         let watched = self.sessions.watchlist.nodes().cloned();
         for node in watched.unwrap_or_else(|| self.streams.keys().cloned().collect()) {
             self.admit_stream(&node, turn.now);
             self.due.insert(node);
         }
         // Until every agent has reported or is lost, routes and status stay as the previous leader left them.
-        if self.sessions.are_known() {
-            self.is_round_due |= !self.states.has_begun();
+        if self.sessions.are_holders_known() {
+            self.is_round_due |= !self.states.is_initialized();
             self.update_exits(&states);
             self.publish_states(states, turn);
         }
@@ -38,23 +38,23 @@ impl Coordinator {
 
     fn update_exits(&mut self, states: &[AddressState]) {
         let (mut sources, mut previous) = (Sources::new(), std::mem::take(&mut self.shared_ports));
-        for (it, state) in self.decided.addresses.iter().zip(states) {
+        for (it, state) in self.placements.addresses.iter().zip(states) {
             let shared =
                 self.shared_ports.entry(it.address).or_insert_with(|| previous.remove(&it.address).unwrap_or_default());
             if matches!(state, AddressState::Unplaced) {
                 shared.forget_host();
             }
-            let keeps_ports = self.decided.steering.get(&it.egress).is_some_and(|it| it.keeps_ports);
-            let realised = matches!(state, AddressState::Carried(_) | AddressState::Impaired(..));
+            let keeps_ports = self.placements.steering.get(&it.egress).is_some_and(|it| it.keeps_ports);
+            let realised = matches!(state, AddressState::Hosted(_) | AddressState::Impaired(..));
             let exit = state.node().map(|node| {
                 let agent = self.sessions.agents.get(node);
-                let boot = agent.and_then(|agent| Some(&agent.wanted.as_ref()?.boot));
+                let boot = agent.and_then(|agent| Some(&agent.desired.as_ref()?.boot));
                 let has_hand_over = agent.is_some_and(|agent| agent.handed_over.contains(&it.address));
                 let block = shared.choose_block(node, boot, has_hand_over, realised);
                 Exit {
                     address: it.address,
                     node: node.clone(),
-                    realised,
+                    is_hosted: realised,
                     shared_block: if keeps_ports { 0 } else { block },
                 }
             });
@@ -80,30 +80,30 @@ impl Coordinator {
     }
 
     fn publish_states(&mut self, mut states: Vec<AddressState>, turn: Turn) {
-        let faulty = self.health.cut_off(turn.now);
-        for (it, state) in self.decided.addresses.iter().zip(&mut states) {
-            if let AddressState::Carried(node) = state
+        let faulty = self.health.cut_off_nodes(turn.now);
+        for (it, state) in self.placements.addresses.iter().zip(&mut states) {
+            if let AddressState::Hosted(node) = state
                 && let Some(why) = self.find_fault(it, node, &faulty, turn.now)
             {
                 *state = AddressState::Impaired(node.clone(), why);
             }
         }
-        self.needed_features().explain(&self.decided, &self.sessions.agents, &mut states);
+        self.needed_features().annotate_states(&self.placements, &self.sessions.agents, &mut states);
         self.outputs.extend(self.states.update(
             &self.metrics,
             turn,
             &self.sessions,
-            &self.decided,
+            &self.placements,
             &self.traffic,
             states,
         ));
     }
 
     /// The pools that need a feature which older agents lack.
-    pub(super) fn needed_features(&self) -> Needs {
+    pub(super) fn needed_features(&self) -> RequiredFeatures {
         let routed = self.bgp.routed_pools().map(|pool| (pool.clone(), Feature::RoutedIps));
-        let steered = self.decided.steered_pools().into_iter().map(|pool| (pool.clone(), Feature::Steering));
-        let tagged = self.decided.pools.iter().filter(|it| it.message.vlan != 0);
+        let steered = self.placements.steered_pools().into_iter().map(|pool| (pool.clone(), Feature::Steering));
+        let tagged = self.placements.pools.iter().filter(|it| it.message.vlan != 0);
         routed.chain(steered).chain(tagged.map(|it| (it.name.clone(), Feature::Vlans))).collect()
     }
 
@@ -112,18 +112,18 @@ impl Coordinator {
         let mut described = self.states.describe(&self.sessions, &self.health, now)?;
         described.selected_pods = selected_pods.into_iter().map(|(egress, pods)| (egress.to_string(), pods)).collect();
         self.add_warnings(&mut described.sessions);
-        self.bgp.describe(&mut described.sessions);
-        self.needed_features().describe(&self.decided, &self.sessions.agents, &mut described.sessions);
+        self.bgp.annotate_sessions(&mut described.sessions);
+        self.needed_features().annotate_sessions(&self.placements, &self.sessions.agents, &mut described.sessions);
         Some(described)
     }
 
     /// `None` until every agent has reported or is lost, and the Pods are listed.
     pub fn explain_pod(&self, pod: &PodSelection, destination: Option<IpAddr>, now: Instant) -> Option<v1::PodEgress> {
-        let Coordinator { decided, routes, health, states, traffic, .. } = self;
-        let cluster = self.cluster.as_ref().filter(|_| states.has_begun())?;
+        let Coordinator { placements, routes, health, states, traffic, .. } = self;
+        let cluster = self.cluster.as_ref().filter(|_| states.is_initialized())?;
         let explainer =
-            Explainer { cluster, decided, agents: &self.sessions.agents, routes, health, states, traffic, now };
-        Some(self.bgp.explain(explainer.pod(pod, destination), decided))
+            Explainer { cluster, placements, agents: &self.sessions.agents, routes, health, states, traffic, now };
+        Some(self.bgp.annotate_paths(explainer.explain_pod(pod, destination), placements))
     }
 
     /// Finds the reason why a hosted egress IP passes no traffic.
@@ -135,14 +135,14 @@ impl Coordinator {
         now: Instant,
     ) -> Option<String> {
         let cut_off = |other: &&Name| {
-            let why = self.health.why_cut_off(other, it.address, node, now)?;
+            let why = self.health.find_path_fault(other, it.address, node, now)?;
             self.routes.ips_used_on(other).any(|ip| ip == it.address).then(|| format!("on Node {other}, {why}"))
         };
         let mut others = [None, Some(&**node)].into_iter().filter_map(|peer| faulty.get(&peer)).flatten();
         it.pool
             .as_ref()
-            .and_then(|pool| self.health.why_unfit(node, pool, now))
-            .or_else(|| self.routes.too_old(&it.egress, None))
+            .and_then(|pool| self.health.find_pool_fault(node, pool, now))
+            .or_else(|| self.routes.explain_old_agent_drop(&it.egress, None))
             .or_else(|| others.find_map(cut_off))
             .or_else(|| Some(self.traffic.faults_of(it.address).find(|it| it.kind.is_outage())?.message.clone()))
     }

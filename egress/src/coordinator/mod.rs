@@ -32,7 +32,7 @@ use self::streams::Stream;
 use crate::bgp::Bgp;
 use crate::health::Health;
 use crate::lease::Agent;
-use crate::messages::{Input, Output, Proposal, Rows, STALL, Turn};
+use crate::messages::{Input, Output, Proposal, Rows, STALL_THRESHOLD, Turn};
 use crate::metrics::Metrics;
 use crate::options::GatewayOptions;
 use crate::placements::Placements;
@@ -48,7 +48,7 @@ use crate::witnesses::WitnessSets;
 /// The longest time between two turns.
 pub const TICK: Duration = Duration::from_millis(25);
 /// How often witnesses and faults are reviewed.
-const REVIEW: Duration = Duration::from_millis(500);
+const REVIEW_INTERVAL: Duration = Duration::from_millis(500);
 /// Above this lag of the agents' streams, unwatched agents are served only once per review.
 const LAG_MAX: Duration = Duration::from_millis(100);
 
@@ -71,12 +71,12 @@ pub struct Coordinator {
     metrics: Metrics,
     /// Generates the keys of witness sets.
     random: StdRng,
-    began: Instant,
+    started_at: Instant,
     last_tick: Instant,
     last_review: Instant,
     outputs: Vec<Output>,
 
-    decided: Placements,
+    placements: Placements,
     ledger_copy: LedgerCopy,
     liveness: Liveness,
     pending_proposals: BTreeSet<Rows>,
@@ -84,7 +84,7 @@ pub struct Coordinator {
     /// `None` until the bridge has listed the Pods.
     cluster: Option<Cluster>,
     /// The Nodes on which a selected Pod has no address yet.
-    awaiting: BTreeSet<Name>,
+    nodes_awaiting_pods: BTreeSet<Name>,
 
     admission: Admission,
     streams: BTreeMap<Name, Stream>,
@@ -121,29 +121,29 @@ impl Coordinator {
         seed: [u8; 32],
         now: Instant,
     ) -> Coordinator {
-        let (decided, witnesses) =
-            (Placements::read(ledger, None), WitnessSets::new(cluster_id, ledger.witnesses(), now));
+        let (placements, witnesses) =
+            (Placements::from_ledger(ledger, None), WitnessSets::new(cluster_id, ledger.witnesses(), now));
         let recorded = ledger.sessions().map(|(node, it)| (node.clone(), it.clone()));
         let mut sessions = Sessions::new(options, recorded, witnesses, Watchlist::new(small_cluster), now);
         let mut routes = Routes::default();
-        sessions.update_watchlist(&decided, &[], now);
-        routes.follow(&decided);
+        sessions.update_watchlist(&placements, &[], now);
+        routes.update_balancing(&placements);
         Coordinator {
             options,
             bgp: Bgp::new(metrics.clone()),
             metrics,
             random: StdRng::from_seed(seed),
-            began: now,
+            started_at: now,
             last_tick: now,
             last_review: now,
             outputs: Vec::new(),
-            decided,
+            placements,
             ledger_copy: LedgerCopy::Current,
             liveness: ledger.liveness(),
             pending_proposals: BTreeSet::new(),
             last_proposal: Proposal::Committed,
             cluster: None,
-            awaiting: BTreeSet::new(),
+            nodes_awaiting_pods: BTreeSet::new(),
             admission: Admission::default(),
             streams: BTreeMap::new(),
             sessions,
@@ -182,7 +182,7 @@ impl Coordinator {
             Input::Kubernetes(update) => self.handle_update(update),
             Input::Speaker(node, config) => {
                 self.bgp.set_speaker(&node, config);
-                if self.sessions.watchlist.has(&node) { &mut self.due } else { &mut self.deferred }.insert(node);
+                if self.sessions.watchlist.contains(&node) { &mut self.due } else { &mut self.deferred }.insert(node);
             }
             Input::ProposalEnded(rows, outcome) => self.handle_proposal_end(rows, outcome, now),
             Input::LedgerChanged => self.ledger_copy = LedgerCopy::Stale,
@@ -192,12 +192,16 @@ impl Coordinator {
     fn handle_update(&mut self, update: Update) {
         if update.whole {
             self.routes.set_all_pods(update.pods.into_iter().filter_map(|(address, pod)| Some((address, pod?))));
-            self.due.extend(std::mem::take(&mut self.awaiting));
+            self.due.extend(std::mem::take(&mut self.nodes_awaiting_pods));
         } else {
             update.pods.into_iter().for_each(|(address, pod)| self.routes.set_pod(address, pod));
         }
         for (node, awaits) in update.awaited {
-            _ = if awaits { self.awaiting.insert(node.clone()) } else { self.awaiting.remove(&node) };
+            _ = if awaits {
+                self.nodes_awaiting_pods.insert(node.clone())
+            } else {
+                self.nodes_awaiting_pods.remove(&node)
+            };
             self.due.insert(node);
         }
         if update.cluster.is_some() {
@@ -211,12 +215,13 @@ impl Coordinator {
 
     /// Only copies, because Raft entries cannot be applied while the ledger is borrowed.
     pub fn read_ledger(&mut self, ledger: &Ledger) {
-        (self.decided, self.ledger_copy) = (Placements::read(ledger, self.cluster.as_ref()), LedgerCopy::JustRead);
+        (self.placements, self.ledger_copy) =
+            (Placements::from_ledger(ledger, self.cluster.as_ref()), LedgerCopy::JustRead);
     }
 
     /// Processes the batch of inputs and any expired timers.
     pub fn finish_turn(&mut self, turn: Turn) -> Vec<Output> {
-        self.follow_ledger();
+        self.apply_ledger_changes();
         let is_tick = turn.now - self.last_tick >= TICK / 2;
         if is_tick {
             self.expire_leases(turn);
@@ -225,7 +230,7 @@ impl Coordinator {
             self.outputs.push(Output::FailoverBlocker(None));
             return std::mem::take(&mut self.outputs);
         }
-        let is_review = turn.now - self.last_review >= REVIEW;
+        let is_review = turn.now - self.last_review >= REVIEW_INTERVAL;
         if is_review {
             self.review_faults(turn);
         }
@@ -244,23 +249,25 @@ impl Coordinator {
         std::mem::take(&mut self.outputs)
     }
 
-    fn follow_ledger(&mut self) {
+    fn apply_ledger_changes(&mut self) {
         if self.ledger_copy == LedgerCopy::JustRead {
             (self.ledger_copy, self.has_changed) = (LedgerCopy::Current, true);
-            self.routes.follow(&self.decided);
+            self.routes.update_balancing(&self.placements);
             self.check_calico_addresses();
-            self.sessions.witnesses.forget_deleted_nodes(&self.decided);
-            self.is_round_due |= self.cluster.as_ref().is_some_and(|it| self.topology.set(self.decided.topology(it)));
+            self.sessions.witnesses.forget_deleted_nodes(&self.placements);
+            self.is_round_due |=
+                self.cluster.as_ref().is_some_and(|it| self.topology.set(self.placements.build_topology(it)));
         }
     }
 
     fn expire_leases(&mut self, Turn { now, is_leader, lag, .. }: Turn) {
         let elapsed = now - std::mem::replace(&mut self.last_tick, now);
-        if !is_leader || elapsed.max(lag) > STALL {
+        if !is_leader || elapsed.max(lag) > STALL_THRESHOLD {
             self.sessions.extend_deadlines(elapsed, now);
         }
-        self.has_changed |= self.sessions.expire(&self.decided, now) || self.wanted_liveness(now) != self.liveness;
-        self.due.extend(self.sessions.witnesses.to_call(now).cloned());
+        self.has_changed |=
+            self.sessions.expire_sessions(&self.placements, now) || self.desired_liveness(now) != self.liveness;
+        self.due.extend(self.sessions.witnesses.members_to_poll(now).cloned());
     }
 
     fn review_faults(&mut self, turn: Turn) {
@@ -272,7 +279,8 @@ impl Coordinator {
         }
         self.health.retain(|node| self.sessions.agents.get(node).is_some_and(Agent::is_leased));
         self.has_changed |= self.has_deferred_change || self.health.has_faults();
-        self.has_changed |= self.bgp.review(&self.decided, |node| self.health.of(node).is_some());
+        self.has_changed |=
+            self.bgp.prune_lost_nodes(&self.placements, |node| self.health.latest_report(node).is_some());
         self.review_traffic(turn.now);
         self.outputs.push(Output::FailoverBlocker(self.sessions.failover_blocker(turn.now)));
         self.propose_witnesses(turn);

@@ -10,19 +10,22 @@ use rand::RngExt;
 
 use super::{Coordinator, LedgerCopy};
 use crate::exclusions;
-use crate::lease::millis;
+use crate::lease::to_millis;
 use crate::messages::{Output, Proposal, Rows, Turn};
 use crate::placements::Place;
 use crate::sessions::Sessions;
 
 /// When the gateway is turned on, placements wait this long for the agents of their Nodes.
-const FIRST_SESSIONS: Duration = Duration::from_mins(1);
+const FIRST_SESSIONS_TIMEOUT: Duration = Duration::from_mins(1);
 
 impl Coordinator {
     /// Keeps kubelet liveness until every Node with a placement has a session, so that enabling sessions moves no IP.
-    pub(super) fn wanted_liveness(&self, now: Instant) -> Liveness {
+    pub(super) fn desired_liveness(&self, now: Instant) -> Liveness {
         let waits = |place: &Place| matches!(place, Place::On(node) if self.sessions.agents.get(node).is_none_or(|it| !it.accepts_new_ips()));
-        let is_early = || now - self.began < FIRST_SESSIONS && self.decided.addresses.iter().any(|it| waits(&it.place));
+        let is_early = || {
+            now - self.started_at < FIRST_SESSIONS_TIMEOUT
+                && self.placements.addresses.iter().any(|it| waits(&it.place))
+        };
         if self.liveness == Liveness::Kubelet && is_early() {
             return Liveness::Kubelet;
         }
@@ -33,7 +36,7 @@ impl Coordinator {
         if self.pending_proposals.contains(&Rows::Sessions) {
             return;
         }
-        let (liveness, sessions) = (self.wanted_liveness(now), self.sessions.propose());
+        let (liveness, sessions) = (self.desired_liveness(now), self.sessions.prepare_proposal());
         if std::mem::replace(&mut self.liveness, liveness) != liveness || !sessions.is_empty() {
             self.propose_action(Rows::Sessions, Action::PutSessions(PutSessions { liveness, sessions }));
         }
@@ -41,34 +44,41 @@ impl Coordinator {
 
     pub(super) fn propose_witnesses(&mut self, Turn { now, wall_clock, .. }: Turn) {
         // Once this cluster has recorded witnesses, the next leader cannot tell that the ledger was restored.
-        let is_early = !self.decided.has_version_2 || self.sessions.has_sessions_of_backup();
+        let is_early = !self.placements.has_version_2 || self.sessions.has_sessions_of_backup();
         if is_early || self.pending_proposals.contains(&Rows::Witnesses) {
             return;
         }
         let Sessions { agents, witnesses, .. } = &mut self.sessions;
-        let (lease, key) = (millis(self.options.lease), self.random.random());
+        let (lease, key) = (to_millis(self.options.lease), self.random.random());
         let blank = WitnessSet { generation: wall_clock, lease, key, members: Vec::new() };
-        if let Some(row) = witnesses.propose(agents, &self.decided, &self.health.isolated(now), &blank, now) {
+        if let Some(row) =
+            witnesses.prepare_proposal(agents, &self.placements, &self.health.isolated_nodes(now), &blank, now)
+        {
             self.propose_action(Rows::Witnesses, Action::PutWitnesses(row));
         }
     }
 
     pub(super) fn propose_exclusions(&mut self, now: Instant) {
-        let is_informed = self.decided.has_version_2 && self.cluster.is_some() && self.sessions.are_known();
+        let is_informed = self.placements.has_version_2 && self.cluster.is_some() && self.sessions.are_holders_known();
         if !is_informed || self.pending_proposals.contains(&Rows::Exclusions) {
             return;
         }
-        let nodes =
-            exclusions::changes(&self.decided, &self.sessions.agents, &self.health, &self.needed_features(), now);
+        let nodes = exclusions::compute_changes(
+            &self.placements,
+            &self.sessions.agents,
+            &self.health,
+            &self.needed_features(),
+            now,
+        );
         for (node, pools) in &nodes {
-            let before = self.decided.exclusions.get(node);
+            let before = self.placements.exclusions.get(node);
             let mut added = pools.iter().filter(|pool| before.is_none_or(|it| !it.contains(*pool))).peekable();
             if added.peek().is_none() {
                 continue;
             }
-            let why = match added.find_map(|pool| self.health.why_unfit(node, pool, now)) {
+            let why = match added.find_map(|pool| self.health.find_pool_fault(node, pool, now)) {
                 Some(why) => format!("the Node cannot serve the pool: {why}"),
-                None if self.decided.nodes.get(node).is_some_and(|it| it.is_cordoned) => {
+                None if self.placements.nodes.get(node).is_some_and(|it| it.is_cordoned) => {
                     "the Node is cordoned".to_owned()
                 }
                 None => "the Node's agent is too old for the pool".to_owned(),
@@ -90,14 +100,14 @@ impl Coordinator {
         self.last_proposal = outcome;
         match (rows, outcome) {
             (Rows::Sessions, Proposal::Committed) => {
-                self.sessions.recorded();
+                self.sessions.commit_proposal();
                 let Sessions { pending_orders, watchlist, .. } = &self.sessions;
                 if watchlist.nodes().is_some_and(|watched| watched.is_disjoint(pending_orders)) {
                     self.has_deferred_change = true;
                     return;
                 }
             }
-            (Rows::Witnesses, Proposal::Committed) => self.sessions.witnesses.recorded(now),
+            (Rows::Witnesses, Proposal::Committed) => self.sessions.witnesses.commit_proposal(now),
             (Rows::Exclusions, Proposal::Committed) => self.ledger_copy = LedgerCopy::Stale,
             // A refused entry that would end a session must not block the Node's lease while nothing can fail over.
             (Rows::Sessions, Proposal::Refused) => self.sessions.withdraw_proposal(),

@@ -8,10 +8,10 @@ use holdfast_statemachine::Name;
 use holdfast_statemachine::attachment::PutAgent;
 
 use super::Coordinator;
-use crate::lease::{IDLE, Identity, millis};
+use crate::lease::{IDLE_HEARTBEAT_INTERVAL, Identity, to_millis};
 use crate::messages::{Hello, Output, Proposal, Rows, StreamOutput};
 use crate::placements::Host;
-use crate::topology::{Portion, Sent};
+use crate::topology::{Portion, SentTopology};
 
 /// How long the watch may take to show that the Pod of a stopping agent is being deleted.
 const WATCH_LAG: Duration = Duration::from_secs(1);
@@ -24,7 +24,7 @@ pub(super) struct Stream {
     pod_uid: Option<String>,
     /// Until this deadline, the reports of a stopping agent count as ordinary heartbeats.
     stop_deadline: Option<Instant>,
-    topology: Sent,
+    topology: SentTopology,
     /// The last value sent on this stream.
     awaits_pods: Option<bool>,
     is_delegated: bool,
@@ -33,12 +33,12 @@ pub(super) struct Stream {
 impl Coordinator {
     pub(super) fn handle_opened(&mut self, stream: u64, hello: Hello, now: Instant) {
         let node = hello.agent.node.clone();
-        if hello.node_uid.as_ref().zip(self.decided.nodes.get(&node)).is_some_and(|(uid, host)| **uid != *host.uid) {
+        if hello.node_uid.as_ref().zip(self.placements.nodes.get(&node)).is_some_and(|(uid, host)| **uid != *host.uid) {
             let why = format!("the token belongs to a previous Node named {node}: delete this agent's Pod");
             return self.outputs.push(Output::Stream(stream, StreamOutput::Refuse(why)));
         }
         self.outputs.extend(self.admission.enqueue(stream, hello).map(|it| Output::Stream(it, StreamOutput::Close)));
-        if self.sessions.watchlist.has(&node) {
+        if self.sessions.watchlist.contains(&node) {
             self.admit_stream(&node, now);
         }
     }
@@ -81,35 +81,35 @@ impl Coordinator {
 
     fn open_stream(&mut self, id: u64, hello: Hello, now: Instant) -> StreamOutput {
         let Hello { agent: PutAgent { node, machine, boot }, pod_uid, is_fresh, .. } = hello;
-        if !self.is_known(&node) {
+        if !self.is_known_node(&node) {
             return StreamOutput::Refuse(format!("Node {node} is not known to the controller"));
         }
         let identity = Identity { machine, boot };
         if is_fresh {
-            self.sessions.witnesses.note_identity(&node, &identity);
+            self.sessions.witnesses.record_identity(&node, &identity);
         }
-        let Some(lease) = self.sessions.open(&node, identity, now) else {
+        let Some(lease) = self.sessions.open_stream(&node, identity, now) else {
             return StreamOutput::Refuse(format!(
                 "another machine or an earlier boot of Node {node} may still hold a lease"
             ));
         };
-        self.routes.forget(&node);
-        self.bgp.forget_sent(&node);
+        self.routes.reset_node(&node);
+        self.bgp.mark_unsent(&node);
         let replaced = self.streams.insert(node, Stream { id, pod_uid, ..Stream::default() });
         self.outputs.extend(replaced.map(|it| Output::Stream(it.id, StreamOutput::Close)));
-        let (lease_ms, restart_lease_ms) = (millis(lease), Some(millis(self.options.restart_lease)));
+        let (lease_ms, restart_lease_ms) = (to_millis(lease), Some(to_millis(self.options.restart_lease)));
         StreamOutput::Welcome(v1::Welcome { lease_ms, restart_lease_ms })
     }
 
     fn close_stream(&mut self, node: &Name) {
         self.outputs.extend(self.streams.remove(node).map(|it| Output::Stream(it.id, StreamOutput::Close)));
-        self.routes.forget(node);
-        self.sessions.close(node);
+        self.routes.reset_node(node);
+        self.sessions.close_stream(node);
     }
 
     /// The agent of a deleted Node is served until it has released all its IPs.
-    fn is_known(&self, node: &Name) -> bool {
-        self.decided.nodes.contains_key(node)
+    fn is_known_node(&self, node: &Name) -> bool {
+        self.placements.nodes.contains_key(node)
             || self.sessions.agents.get(node).is_some_and(|it| it.may_hold.as_ref().is_none_or(|held| !held.is_empty()))
     }
 
@@ -121,11 +121,11 @@ impl Coordinator {
         now: Instant,
     ) {
         self.admission.end_admission(node);
-        if !self.is_known(node) {
+        if !self.is_known_node(node) {
             return self.close_stream(node);
         }
         let is_leaving = self.detect_shutdown(node, &mut report, is_pod_running, now);
-        if self.decided.nodes.get(node).is_some_and(Host::is_excluded_from_witnesses) {
+        if self.placements.nodes.get(node).is_some_and(Host::is_excluded_from_witnesses) {
             report.witness.iter_mut().for_each(|witness| witness.sets.clear());
         }
         self.admit_egress_nodes(node, &report.routes, now);
@@ -134,7 +134,7 @@ impl Coordinator {
         self.traffic.handle_report(node, &mut report);
         let has_new_health = self.record_health(node, &mut report, now);
         if self.sessions.handle_report(node, report, is_leaving, now) || has_new_health {
-            self.note_change(node);
+            self.request_reassignment(node);
         }
         self.due.insert(node.clone());
     }
@@ -174,19 +174,19 @@ impl Coordinator {
 
     fn record_routes(&mut self, node: &Name, report: &mut v1::NodeReport) {
         if report.witness.is_some() {
-            self.routes.note_applied(node, report.applied);
+            self.routes.mark_applied(node, report.applied);
         }
         self.routes.set_old_agent(node, report.witness.is_none());
         if report.witness.is_none() || report.health.is_some() {
             self.routes.set_keeps_ports(node, report.health.as_ref().is_none_or(|it| it.keeps_source_ports));
         }
         self.adopt_shared_ports(&report.routes);
-        self.routes.adopt(node, std::mem::take(&mut report.routes));
+        self.routes.adopt_routes(node, std::mem::take(&mut report.routes));
         if let Some(digests) = report.route_digests.take() {
-            self.routes.note_digests(node, digests);
+            self.routes.record_digests(node, digests);
         }
         if report.obeyed == 0 && report.health.is_some() {
-            self.routes.note_complete_report(node);
+            self.routes.handle_complete_report(node);
         }
         if let Some(stream) = self.streams.get_mut(node) {
             stream.topology.handle_report(&report.topology_digests);
@@ -195,27 +195,27 @@ impl Coordinator {
 
     /// Returns whether the Node's health has changed.
     fn record_health(&mut self, node: &Name, report: &mut v1::NodeReport, now: Instant) -> bool {
-        if report.witness.is_none() && self.health.of(node).is_some() {
+        if report.witness.is_none() && self.health.latest_report(node).is_some() {
             self.health.retain(|other| other != node);
         }
         let Some(mut health) = report.health.take() else { return false };
-        let idle = if self.sessions.watchlist.has(node) { Duration::ZERO } else { IDLE };
+        let idle = if self.sessions.watchlist.contains(node) { Duration::ZERO } else { IDLE_HEARTBEAT_INTERVAL };
         let has_new_peers = self.bgp.handle_report(node, &mut health);
         self.health.handle_report(node, health, idle, now) || has_new_peers
     }
 
     /// Schedules an assignment after an agent's state has changed. A new leader does not watch the Node of a static IP
     /// yet, and its first order would revoke that IP unless the assignment runs first.
-    fn note_change(&mut self, node: &Name) {
+    fn request_reassignment(&mut self, node: &Name) {
         self.has_deferred_change = true;
         let may_hold = self.sessions.agents.get(node).is_some_and(|it| it.may_hold.iter().any(|all| !all.is_empty()));
-        self.has_changed |= may_hold || self.sessions.watchlist.has(node);
+        self.has_changed |= may_hold || self.sessions.watchlist.contains(node);
     }
 
     pub(super) fn send_due_orders(&mut self, now: Instant) {
         self.due.append(&mut self.sessions.pending_orders);
-        if self.states.has_begun() {
-            self.has_changed |= self.routes.settle();
+        if self.states.is_initialized() {
+            self.has_changed |= self.routes.assign_sources();
             self.due.append(&mut self.routes.take_changed_nodes());
         }
         for node in std::mem::take(&mut self.due) {
@@ -239,7 +239,8 @@ impl Coordinator {
     /// lease too.
     fn update_delegation(&mut self, node: &Name, order: Option<&v1::NodeOrder>, now: Instant) -> Option<StreamOutput> {
         let (stream, agent) = (self.streams.get_mut(node)?, self.sessions.agents.get(node)?);
-        let Some(until) = agent.renewable_until(self.options.lease, now).filter(|_| self.sessions.watchlist.has(node))
+        let Some(until) =
+            agent.renewable_until(self.options.lease, now).filter(|_| self.sessions.watchlist.contains(node))
         else {
             return std::mem::take(&mut stream.is_delegated).then_some(StreamOutput::RevokeDelegation);
         };
@@ -250,26 +251,29 @@ impl Coordinator {
 
     fn build_order(&mut self, node: &Name, now: Instant) -> Option<v1::NodeOrder> {
         let stream = self.streams.get_mut(node)?;
-        let has_routes = self.states.has_begun() && self.routes.has_unsent(node);
-        let has_topology = self.states.has_begun() && self.topology.has_unsent(&stream.topology);
-        let awaits_pods =
-            self.cluster.as_ref().map(|_| self.awaiting.contains(node)).filter(|it| Some(*it) != stream.awaits_pods);
-        let bgp = self.bgp.unsent(node);
+        let has_routes = self.states.is_initialized() && self.routes.has_unsent(node);
+        let has_topology = self.states.is_initialized() && self.topology.has_unsent(&stream.topology);
+        let awaits_pods = self
+            .cluster
+            .as_ref()
+            .map(|_| self.nodes_awaiting_pods.contains(node))
+            .filter(|it| Some(*it) != stream.awaits_pods);
+        let bgp = self.bgp.unsent_config(node);
         let has_more = has_routes || has_topology || awaits_pods.is_some() || bgp.is_some();
-        let mut order = self.sessions.order(node, has_more, now)?;
+        let mut order = self.sessions.next_order(node, has_more, now)?;
         // An agent would interpret routes without assignments as an empty assignment.
         if let Some(agent) = self.sessions.agents.get(node).filter(|agent| agent.has_assignments()) {
             if has_topology {
-                let parts = if self.sessions.watchlist.has(node) { Portion::AllParts } else { Portion::SomeParts };
+                let parts = if self.sessions.watchlist.contains(node) { Portion::AllParts } else { Portion::SomeParts };
                 let portion = if agent.is_of_earlier_release() { Portion::Whole } else { parts };
-                self.topology.send(&mut stream.topology, portion, &mut order);
+                self.topology.fill_order(&mut stream.topology, portion, &mut order);
                 self.deferred.extend(self.topology.has_unsent(&stream.topology).then(|| node.clone()));
             }
-            if has_routes && !self.topology.holds_routes_back(&stream.topology) {
-                self.routes.send(node, &mut order);
+            if has_routes && !self.topology.must_delay_routes(&stream.topology) {
+                self.routes.fill_order(node, &mut order);
             }
             order.awaits_pods = awaits_pods;
-            order.bgp = bgp.inspect(|_| self.bgp.note_sent(node));
+            order.bgp = bgp.inspect(|_| self.bgp.mark_sent(node));
             stream.awaits_pods = awaits_pods.or(stream.awaits_pods);
         }
         Some(order)

@@ -27,20 +27,20 @@ fn pod(node: &str, default: Option<&str>, scoped: Option<&str>) -> PodAddress {
 }
 
 fn exit(number: u8, node: &str) -> Exit {
-    Exit { address: [192, 0, 2, number].into(), node: node.into(), realised: true, shared_block: 6 }
+    Exit { address: [192, 0, 2, number].into(), node: node.into(), is_hosted: true, shared_block: 6 }
 }
 
 fn order(routes: &mut Routes, node: &str) -> v1::NodeOrder {
     let mut order = v1::NodeOrder::default();
-    routes.settle();
-    routes.send(&node.into(), &mut order);
+    routes.assign_sources();
+    routes.fill_order(&node.into(), &mut order);
     order
 }
 
 /// The last byte of each Pod's default source.
 fn sources(routes: &mut Routes, pods: u8) -> String {
-    routes.settle();
-    let routes = (0..pods).map(|number| routes.route(pod_ip(number)).expect("it is a Pod"));
+    routes.assign_sources();
+    let routes = (0..pods).map(|number| routes.build_route(pod_ip(number)).expect("it is a Pod"));
     routes.map(|it| it.source.chars().last().unwrap_or('-')).collect()
 }
 
@@ -67,7 +67,7 @@ fn a_new_leader_routes_by_the_reports_of_agents_and_pods_keep_their_ports() {
     let mut routes = Routes::default();
     let [address, node, egress, source] = ["10.0.0.2", "a", "e", "192.0.2.1"].map(str::to_owned);
     let route = v1::PodRoute { address, node, egress, source, port_block: 8, ..Default::default() };
-    routes.adopt(&"a".into(), vec![route]);
+    routes.adopt_routes(&"a".into(), vec![route]);
     routes.set_exits(&"e".into(), vec![exit(1, "b")]);
     let blocks = |it: v1::NodeOrder| (it.all_routes, it.routes.iter().map(|it| it.port_block).collect::<Vec<_>>());
     assert_eq!(blocks(order(&mut routes, "b")), (false, vec![8]));
@@ -82,11 +82,11 @@ fn a_pod_keeps_its_address_if_its_node_reports_after_a_new_leader_has_chosen() {
     routes.set_exits(&"e".into(), vec![exit(1, "b"), exit(2, "c")]);
     routes.set_all_pods((0..2).map(|number| (pod_ip(number), pod("a", Some("e"), None))));
     assert_eq!(sources(&mut routes, 2), "12");
-    let chosen = routes.route(pod_ip(0)).expect("it is a Pod");
+    let chosen = routes.build_route(pod_ip(0)).expect("it is a Pod");
     let used = v1::PodRoute { source: "192.0.2.2".to_owned(), egress_node: "c".to_owned(), port_block: 22, ..chosen };
-    routes.adopt(&"a".into(), vec![v1::PodRoute { pod_uid: "earlier".to_owned(), ..used.clone() }]);
+    routes.adopt_routes(&"a".into(), vec![v1::PodRoute { pod_uid: "earlier".to_owned(), ..used.clone() }]);
     assert_eq!(sources(&mut routes, 2), "12", "the route of an earlier Pod with that IP does not count");
-    routes.adopt(&"a".into(), vec![used.clone()]);
+    routes.adopt_routes(&"a".into(), vec![used.clone()]);
     assert_eq!(sources(&mut routes, 2), "22");
     assert_eq!(order(&mut routes, "c").routes.first(), Some(&used));
     assert_eq!(order(&mut routes, "b").routes.len(), 0);
@@ -103,7 +103,7 @@ fn pods_are_spread_evenly_and_only_those_of_a_lost_address_move() {
     assert_eq!(sources(&mut routes, 6), "111111");
     routes.set_balances(balanced(Balance::Spread), HashMap::new());
     assert_eq!(sources(&mut routes, 6), "232311");
-    routes.set_exits(&egress, vec![exit(1, "b"), Exit { realised: false, ..exit(2, "b") }, exit(3, "d")]);
+    routes.set_exits(&egress, vec![exit(1, "b"), Exit { is_hosted: false, ..exit(2, "b") }, exit(3, "d")]);
     assert_eq!(sources(&mut routes, 6), "232311", "an address that fails over keeps its Pods");
     routes.set_exits(&egress, Vec::new());
     assert_eq!(sources(&mut routes, 6), "------");
@@ -119,7 +119,7 @@ fn pods_are_spread_evenly_and_only_those_of_a_lost_address_move() {
 #[test]
 fn a_pod_that_needs_an_address_gets_one_that_passes_traffic() {
     let (mut routes, egress) = (Routes::default(), Name::from("e"));
-    let pending = |number: u8, node: &str| Exit { realised: false, ..exit(number, node) };
+    let pending = |number: u8, node: &str| Exit { is_hosted: false, ..exit(number, node) };
     let zones = ["a", "b", "c"].map(|node| (Name::from(node), Name::from("west")));
     routes.set_balances(balanced(Balance::Zone), zones.into());
     routes.set_exits(&egress, vec![pending(1, "d"), pending(2, "d")]);
@@ -143,10 +143,11 @@ fn traffic_is_dropped_and_reported_where_an_old_agent_would_give_it_a_wrong_sour
         for node in NODES {
             routes.set_old_agent(&node.into(), node == old);
         }
-        let is_news = routes.settle();
-        let faults = ["e", "f"].map(|it| routes.too_old(&it.into(), None).is_some_and(|why| why.contains("too old")));
-        let scoped = routes.route(pod_ip(1)).expect("it is a Pod");
-        (is_news, sources(&mut routes, 3), scoped.selected, scoped.by_destination[0].source.is_empty(), faults)
+        let has_changed = routes.assign_sources();
+        let faults = ["e", "f"]
+            .map(|it| routes.explain_old_agent_drop(&it.into(), None).is_some_and(|why| why.contains("too old")));
+        let scoped = routes.build_route(pod_ip(1)).expect("it is a Pod");
+        (has_changed, sources(&mut routes, 3), scoped.selected, scoped.by_destination[0].source.is_empty(), faults)
     };
     assert_eq!(with_old("b"), (false, "1-1".to_owned(), false, false, [false, false]));
     assert_eq!(with_old("c"), (true, "1-1".to_owned(), false, true, [false, true]));
@@ -189,7 +190,7 @@ impl World {
     fn used(&self) -> BTreeMap<(IpAddr, Name), (IpAddr, u32)> {
         let routes = self.pods.iter().map(|(address, pod)| (*address, &self.agents[&*pod.node][&address.to_string()]));
         let all = routes.flat_map(|(address, route)| {
-            sources_of(route).map(move |(egress, source, block)| ((address, egress), (source, block)))
+            parse_sources(route).map(move |(egress, source, block)| ((address, egress), (source, block)))
         });
         all.collect()
     }
@@ -202,7 +203,7 @@ impl World {
             all.iter().copied().filter(|it| zone.is_some() && self.zones.get(&it.node) == zone).collect();
         match all.iter().copied().find(|it| Some(it.address) == before) {
             _ if &**egress == "first" => all.into_iter().take(1).collect(),
-            Some(own) if near.contains(&own) || !near.iter().any(|it| it.realised) => vec![own],
+            Some(own) if near.contains(&own) || !near.iter().any(|it| it.is_hosted) => vec![own],
             _ if near.is_empty() => all,
             _ => near,
         }
@@ -237,7 +238,7 @@ impl World {
                 routes.set_all_pods(self.pods.iter().map(|(address, pod)| (*address, pod.clone())));
             } else {
                 for (node, has) in &self.agents {
-                    routes.adopt(&Name::from(*node), has.values().cloned().collect());
+                    routes.adopt_routes(&Name::from(*node), has.values().cloned().collect());
                 }
                 let before = self.agents.clone();
                 self.deliver(&mut routes);
@@ -273,7 +274,7 @@ fn after_any_changes_and_elections_each_pod_has_a_source_that_its_balance_allows
                     let (exits, now) =
                         (world.sources.entry(egress.into()).or_default(), exit(10 * at + below(3), node));
                     exits.retain(|it| it.address != now.address);
-                    exits.extend((step > 4).then_some(Exit { realised: step > 5, ..now }));
+                    exits.extend((step > 4).then_some(Exit { is_hosted: step > 5, ..now }));
                 }
                 8 => {
                     world.zones.remove(node);
@@ -306,12 +307,12 @@ fn an_orphan_keeps_its_reported_egress_and_is_dropped_until_that_is_known() {
         if is_listed_first {
             list(&mut routes);
         }
-        routes.adopt(&"a".into(), reported.clone());
-        routes.note_complete_report(&"a".into());
+        routes.adopt_routes(&"a".into(), reported.clone());
+        routes.handle_complete_report(&"a".into());
         routes.set_sources([("e".into(), vec![exit(1, "b")])].into());
         list(&mut routes);
-        routes.settle();
-        let seen = [1, 2, 3].map(|number| routes.route(pod_ip(number)).map(|it| (it.selected, it.source)));
+        routes.assign_sources();
+        let seen = [1, 2, 3].map(|number| routes.build_route(pod_ip(number)).map(|it| (it.selected, it.source)));
         let expected = [(true, "192.0.2.1"), (false, ""), (true, "")];
         assert_eq!(seen, expected.map(|(selected, source)| Some((selected, source.to_owned()))));
     }

@@ -7,14 +7,14 @@ use holdfast_statemachine::Name;
 use holdfast_statemachine::session::SessionState;
 use tracing::warn;
 
-use super::{HAND_OVER, Sessions};
+use super::{HAND_OVER_TIMEOUT, Sessions};
 use crate::lease::{Agent, with_margin};
 use crate::placements::Placements;
 
 /// How long vanished agents keep their placements after most of the others have returned.
 const MASS_FAILURE_GRACE: Duration = Duration::from_secs(10);
 /// A roll call takes a round trip. A lease that is not cleared after this long is reported.
-const OVERDUE: Duration = Duration::from_secs(1);
+const OVERDUE_THRESHOLD: Duration = Duration::from_secs(1);
 /// The longest interval between two expiry scans in a large cluster.
 const SCAN_INTERVAL_MAX: Duration = Duration::from_millis(500);
 
@@ -25,24 +25,24 @@ impl Sessions {
     }
 
     /// Ends the sessions whose leases have run out. Returns whether anything has changed.
-    pub fn expire(&mut self, decided: &Placements, now: Instant) -> bool {
-        self.hand_overs.retain(|_, (at, _)| now < *at + HAND_OVER);
+    pub fn expire_sessions(&mut self, placements: &Placements, now: Instant) -> bool {
+        self.hand_overs.retain(|_, (at, _)| now < *at + HAND_OVER_TIMEOUT);
         if self.watchlist.nodes().is_some() && now < self.next_expiry_check && !self.is_recovering {
             return false;
         }
-        self.call_idle_agents(now);
+        self.poll_idle_agents(now);
         self.schedule_next_check(now);
         self.agents
-            .retain(|_, it| it.has_stream() || [&it.wanted, &it.recorded, &it.proposed].iter().any(|it| it.is_some()));
+            .retain(|_, it| it.has_stream() || [&it.desired, &it.recorded, &it.proposed].iter().any(|it| it.is_some()));
         let is_mass_failure = self.detect_mass_failure(now);
-        let has_progressed = self.poll_witnesses(decided, now);
-        let has_ended_some = self.end_cleared_sessions(decided, is_mass_failure, now);
+        let has_progressed = self.poll_witnesses(placements, now);
+        let has_ended_some = self.end_cleared_sessions(placements, is_mass_failure, now);
         self.report_overdue(now) || has_progressed || has_ended_some
     }
 
-    fn call_idle_agents(&mut self, now: Instant) {
+    fn poll_idle_agents(&mut self, now: Instant) {
         let lease = self.options.lease;
-        if self.watchlist.begins_roll_call(&self.agents, lease, now) {
+        if self.watchlist.try_begin_roll_call(&self.agents, lease, now) {
             let agents = self.agents.iter_mut();
             self.pending_orders
                 .extend(agents.filter_map(|(node, it)| it.request_heartbeat(lease, now).then(|| node.clone())));
@@ -51,7 +51,7 @@ impl Sessions {
 
     fn schedule_next_check(&mut self, now: Instant) {
         let lease = self.options.lease;
-        let suspicions = self.agents.values().filter(|it| it.is_leased()).map(|it| it.suspect_at(lease));
+        let suspicions = self.agents.values().filter(|it| it.is_leased()).map(|it| it.suspicion_deadline(lease));
         self.next_expiry_check = suspicions.fold(now + SCAN_INTERVAL_MAX.min(lease / 3), Instant::min);
     }
 
@@ -70,33 +70,34 @@ impl Sessions {
     }
 
     /// Starts the roll calls for expired leases. Returns whether the sets were confirmed, or a recovery has ended.
-    fn poll_witnesses(&mut self, decided: &Placements, now: Instant) -> bool {
+    fn poll_witnesses(&mut self, placements: &Placements, now: Instant) -> bool {
         let last_end = self.agents.values().filter(|it| has_expired(it, now)).map(|it| it.lost_at).max();
-        let has_doubt_ended = self.witnesses.review(decided, last_end, self.granted_end, now);
-        let has_recovered =
-            self.is_recovering && !self.witnesses.is_in_doubt() && !self.agents.values().any(Agent::is_unconfirmed);
+        let has_confirmed_sets = self.witnesses.update_roll_calls(placements, last_end, self.previous_grants_end, now);
+        let has_recovered = self.is_recovering
+            && !self.witnesses.has_unconfirmed_set()
+            && !self.agents.values().any(Agent::is_unconfirmed);
         self.is_recovering &= !has_recovered;
-        has_doubt_ended || has_recovered
+        has_confirmed_sets || has_recovered
     }
 
     /// Returns whether any session has changed.
-    fn end_cleared_sessions(&mut self, decided: &Placements, is_mass_failure: bool, now: Instant) -> bool {
+    fn end_cleared_sessions(&mut self, placements: &Placements, is_mass_failure: bool, now: Instant) -> bool {
         let mut has_changed = false;
         for (node, agent) in &mut self.agents {
             // The agents of a backup's sessions may have left long ago, and not together.
             let is_of_backup = self.is_recovering && agent.is_unconfirmed();
-            let may_return = || !is_of_backup && decided.nodes.get(node).is_some_and(|host| host.is_ready);
+            let may_return = || !is_of_backup && placements.nodes.get(node).is_some_and(|host| host.is_ready);
             let is_cleared = has_expired(agent, now) && self.witnesses.have_cleared(agent.lost_at, now);
-            if is_cleared && agent.may_hold.is_none() && !is_of_backup && !self.watchlist.has(node) {
+            if is_cleared && agent.may_hold.is_none() && !is_of_backup && !self.watchlist.contains(node) {
                 agent.presume_idle(now);
             } else if is_cleared {
                 let placements_stay = agent.is_active() && may_return() && is_mass_failure;
                 warn!(%node, placements_stay, "agent lease expired");
                 agent.end_session(placements_stay, now);
-                self.witnesses.close(node);
+                self.witnesses.close_stream(node);
                 self.pending_orders.insert(node.clone());
             } else if has_vanished(agent) && (!may_return() || now >= self.last_mass_failure + MASS_FAILURE_GRACE) {
-                agent.wanted = None;
+                agent.desired = None;
             } else {
                 continue;
             }
@@ -108,13 +109,14 @@ impl Sessions {
     /// Records the expired leases that the witnesses have not cleared, with the reason. Returns whether that has
     /// changed.
     fn report_overdue(&mut self, now: Instant) -> bool {
-        let overdue = self.agents.iter().filter(|(_, it)| it.is_leased() && now >= it.lost_at + OVERDUE);
+        let overdue = self.agents.iter().filter(|(_, it)| it.is_leased() && now >= it.lost_at + OVERDUE_THRESHOLD);
         let overdue: BTreeSet<Name> = overdue.map(|(node, _)| node.clone()).collect();
         let mut remedy = String::new();
-        if !overdue.is_empty() || self.witnesses.is_in_doubt() {
-            remedy = self.witnesses.blocker(now).unwrap_or("the witnesses have just renewed a lease".to_owned());
+        if !overdue.is_empty() || self.witnesses.has_unconfirmed_set() {
+            remedy =
+                self.witnesses.failover_blocker(now).unwrap_or("the witnesses have just renewed a lease".to_owned());
         }
-        for node in overdue.difference(&self.overdue).filter(|node| self.watchlist.has(node)) {
+        for node in overdue.difference(&self.overdue).filter(|node| self.watchlist.contains(node)) {
             warn!(%node, why = remedy, "unresponsive agent may still hold a lease");
         }
         let has_changed = (&self.overdue, &self.remedy) != (&overdue, &remedy);

@@ -5,7 +5,7 @@ use holdfast_statemachine::Name;
 use holdfast_statemachine::witness::{Witness, WitnessSet};
 
 use super::{MEMBERS_MIN, NO_KEY};
-use crate::lease::millis;
+use crate::lease::to_millis;
 use crate::options::LEASE_MAX;
 
 /// Generations are milliseconds since 1970. A reported one must leave room for its successors.
@@ -35,7 +35,7 @@ pub fn from_message(set: &v1::WitnessSet) -> Option<WitnessSet> {
     };
     let members: Vec<_> = set.members.iter().map(member).collect::<Option<_>>()?;
     let fits = (members.is_empty() || (MEMBERS_MIN..=WitnessSet::MEMBERS_MAX).contains(&members.len()))
-        && set.lease_ms <= millis(LEASE_MAX)
+        && set.lease_ms <= to_millis(LEASE_MAX)
         && set.generation <= GENERATION_MAX;
     fits.then_some(WitnessSet { generation: set.generation, lease: set.lease_ms, key: NO_KEY, members })
 }

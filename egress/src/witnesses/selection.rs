@@ -6,18 +6,18 @@ use std::time::Instant;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::witness::{Witness, WitnessSet};
 
-use super::{MEMBERS_MIN, SILENCE, Testimony, WitnessSets};
+use super::{MEMBERS_MIN, RESPONSE_TIMEOUT, WitnessSets, WitnessState};
 use crate::lease::{Agent, Identity};
 use crate::placements::{Host, Placements};
 
-const ZONE: &str = "topology.kubernetes.io/zone";
+const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 
 impl WitnessSets {
     /// The next set, if the current one must be replaced.
     pub(super) fn next_set(
         &self,
         agents: &BTreeMap<Name, Agent>,
-        decided: &Placements,
+        placements: &Placements,
         isolated: &BTreeSet<Name>,
         blank: &WitnessSet,
         now: Instant,
@@ -26,18 +26,19 @@ impl WitnessSets {
         let fits = |members: &[Witness]| {
             current.map_or(members.is_empty(), |it| self.are_own && it.members == members && it.lease == blank.lease)
         };
-        let is_eligible = |it: &Witness| self.is_eligible(it, agents, decided) && !isolated.contains(&it.node);
-        let eligible = self.choose(decided, is_eligible);
+        let is_eligible = |it: &Witness| self.is_eligible(it, agents, placements) && !isolated.contains(&it.node);
+        let eligible = self.choose_members(placements, is_eligible);
         if fits(&eligible) {
             return None;
         }
         // A member that is silent but not yet lost is no reason for a new set, but must not be in one.
         let is_heard = |node: &Name| {
-            let is_in_time =
-                |it: &Testimony| now < it.heard + SILENCE || agents.get(node).is_some_and(|it| !it.is_awake());
-            self.testimonies.get(node).is_some_and(|it| it.is_open && is_in_time(it))
+            let is_in_time = |it: &WitnessState| {
+                now < it.last_heartbeat + RESPONSE_TIMEOUT || agents.get(node).is_some_and(|it| !it.is_awake())
+            };
+            self.witness_reports.get(node).is_some_and(|it| it.is_open && is_in_time(it))
         };
-        let members = self.choose(decided, |it| is_eligible(it) && is_heard(&it.node));
+        let members = self.choose_members(placements, |it| is_eligible(it) && is_heard(&it.node));
         // After a stall of the leader all are silent, and the set would be empty.
         if members.len() < eligible.len() && !self.has_stopping_member(agents) {
             return None;
@@ -46,25 +47,27 @@ impl WitnessSets {
         (!fits(&members)).then_some(WitnessSet { generation, members, ..*blank })
     }
 
-    fn is_eligible(&self, it: &Witness, agents: &BTreeMap<Name, Agent>, decided: &Placements) -> bool {
-        let is_candidate = |it: &Testimony| it.report.as_ref().is_some_and(|report| report.is_candidate);
+    fn is_eligible(&self, it: &Witness, agents: &BTreeMap<Name, Agent>, placements: &Placements) -> bool {
+        let is_candidate = |it: &WitnessState| it.report.as_ref().is_some_and(|report| report.is_candidate);
         let is_usable = |host: &Host| host.uid == it.node_uid && !host.is_stopped && !host.is_excluded_from_witnesses();
         agents.get(&it.node).is_some_and(|agent| agent.is_active_in(&it.boot))
-            && self.testimonies.get(&it.node).is_none_or(is_candidate)
-            && decided.nodes.get(&it.node).is_some_and(is_usable)
+            && self.witness_reports.get(&it.node).is_none_or(is_candidate)
+            && placements.nodes.get(&it.node).is_some_and(is_usable)
     }
 
     /// Keeps the current members that are still eligible, and fills up from the zones with the fewest members.
-    fn choose(&self, decided: &Placements, serves: impl Fn(&Witness) -> bool) -> Vec<Witness> {
+    fn choose_members(&self, placements: &Placements, serves: impl Fn(&Witness) -> bool) -> Vec<Witness> {
         let present = self.sets.last().into_iter().flat_map(|set| &set.members);
         let mut members: Vec<_> = present.filter(|it| serves(it)).cloned().collect();
-        let zone = |it: &Witness| decided.nodes.get(&it.node).and_then(|host| host.labels.get(ZONE));
+        let zone = |it: &Witness| placements.nodes.get(&it.node).and_then(|host| host.labels.get(ZONE_LABEL));
         while members.len() < WitnessSet::MEMBERS_MAX {
-            let open =
-                self.testimonies.iter().filter(|(node, it)| it.is_open && members.iter().all(|it| it.node != **node));
+            let open = self
+                .witness_reports
+                .iter()
+                .filter(|(node, it)| it.is_open && members.iter().all(|it| it.node != **node));
             let others = open.filter_map(|(node, it)| {
                 let Identity { machine, boot } = it.identity.clone();
-                Some(Witness { node: node.clone(), node_uid: decided.nodes.get(node)?.uid.clone(), machine, boot })
+                Some(Witness { node: node.clone(), node_uid: placements.nodes.get(node)?.uid.clone(), machine, boot })
             });
             let rank = |it: &Witness| (members.iter().filter(|other| zone(other) == zone(it)).count(), it.node.clone());
             let Some(next) = others.filter(&serves).min_by_key(rank) else { break };

@@ -12,7 +12,7 @@ use holdfast_statemachine::address;
 use holdfast_statemachine::row::Holder;
 
 use super::entries::{Entry, OrdinalId};
-use super::holdings::Held;
+use super::holdings::ReservedAddress;
 use super::shared_list::{Ownership, SharedList};
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
@@ -24,7 +24,7 @@ pub struct DisplacedPods<'a, L> {
     pub cache: &'a Cache,
     pub list: &'a SharedList,
     /// The pool's addresses that the ledger reserves for ordinals.
-    pub held: &'a BTreeMap<IpAddr, Held>,
+    pub held: &'a BTreeMap<IpAddr, ReservedAddress>,
 }
 
 impl<L: Ledger> DisplacedPods<'_, L> {
@@ -39,11 +39,11 @@ impl<L: Ledger> DisplacedPods<'_, L> {
         let mut displaced = BTreeSet::new();
         for (address, held) in self.held {
             // The ledger took such an entry over, but only after the Pod was bound.
-            let was_superseded = held.former && held.used;
+            let was_superseded = held.is_superseded && held.is_used;
             if (was_superseded || taken.contains(address) || renamed.contains(&held.ordinal))
                 && let Some((pod, _)) = &held.pod
-                && self.never_used(*address, held)
-                && self.loses_nothing(&held.ordinal)
+                && self.was_never_used(*address, held)
+                && self.is_safe_to_unbind(&held.ordinal)
             {
                 displaced.insert(pod.clone());
             }
@@ -53,18 +53,19 @@ impl<L: Ledger> DisplacedPods<'_, L> {
 
     /// Whether the bound Pod cannot be using an address: the status has never listed it for the ordinal, and either the
     /// Pod has other IPs, or it has none yet and the address was granted during this leader session.
-    fn never_used(&self, address: IpAddr, held: &Held) -> bool {
+    fn was_never_used(&self, address: IpAddr, held: &ReservedAddress) -> bool {
         let Some((key, uid)) = &held.pod else { return true };
         let Some(live) = self.cache.get(key).filter(|live| live.uid == *uid) else { return false };
         let Ok(Object::Pod(pod)) = &live.object else { return false };
         let used: Vec<IpAddr> = pod.status.pod_ips.iter().filter_map(|it| address::parse(&it.ip).ok()).collect();
-        let is_unused = if used.is_empty() { held.since > self.ledger.begun_at() } else { !used.contains(&address) };
-        is_unused && !self.list.has_shown(address, &held.ordinal)
+        let is_unused =
+            if used.is_empty() { held.since > self.ledger.start_revision() } else { !used.contains(&address) };
+        is_unused && !self.list.was_listed(address, &held.ordinal)
     }
 
     /// Whether unbinding the Pod frees no address that it may use: its ordinal is within the replica range, and the Pod
     /// has never used any of the ordinal's superseded addresses.
-    fn loses_nothing(&self, (id, ordinal): &OrdinalId) -> bool {
+    fn is_safe_to_unbind(&self, (id, ordinal): &OrdinalId) -> bool {
         let former: Option<Vec<IpAddr>> = self.ledger.read(|ledger| {
             let tables = ledger.tables();
             let spec = tables.reservations().get(id)?.spec.as_ref()?;
@@ -76,7 +77,7 @@ impl<L: Ledger> DisplacedPods<'_, L> {
             is_wanted.then(|| ledger.addresses_of_ordinal(id, *ordinal).into_iter().filter(is_former).collect())
         });
         former.is_some_and(|former| {
-            former.iter().all(|address| self.held.get(address).is_some_and(|held| self.never_used(*address, held)))
+            former.iter().all(|address| self.held.get(address).is_some_and(|held| self.was_never_used(*address, held)))
         })
     }
 }

@@ -15,7 +15,7 @@ pub type OrdinalId = (StatefulSetId, u32);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     /// The index in the list.
-    pub at: usize,
+    pub index: usize,
     pub address: IpAddr,
     /// The ordinal that it is reserved for.
     pub ordinal: Option<OrdinalId>,
@@ -26,13 +26,13 @@ pub struct Entry {
 }
 
 /// Returns the valid entries, and an error message for each invalid one.
-pub fn read(status: &Value) -> (Vec<Entry>, Vec<String>) {
+pub fn parse_entries(status: &Value) -> (Vec<Entry>, Vec<String>) {
     let mut entries: Vec<Entry> = Vec::new();
     let mut addresses = BTreeSet::new();
     let mut bad = Vec::new();
     for (at, item) in listed_items(status).iter().enumerate() {
         match ListedAddress::read(item) {
-            Ok(listed) if addresses.insert(listed.address) => entries.push(entry(at, listed)),
+            Ok(listed) if addresses.insert(listed.address) => entries.push(build_entry(at, listed)),
             Ok(listed) => bad.push(format!("duplicate entry for {}: {item}", listed.address)),
             Err(why) => bad.push(format!("{why}: {item}")),
         }
@@ -40,7 +40,7 @@ pub fn read(status: &Value) -> (Vec<Entry>, Vec<String>) {
     (entries, bad)
 }
 
-fn entry(at: usize, listed: ListedAddress) -> Entry {
+fn build_entry(at: usize, listed: ListedAddress) -> Entry {
     let ListedAddress { address, owner } = listed;
     let ordinal = owner.stateful_set.map(|set| (StatefulSetId { namespace: set.namespace, name: set.name }, set.index));
     let pod = owner.pod.map(|pod| (pod.namespace, pod.name));
@@ -50,7 +50,7 @@ fn entry(at: usize, listed: ListedAddress) -> Entry {
         (None, None, Some(name)) => name,
         (None, None, None) => "an unnamed owner".into(),
     };
-    Entry { at, address, ordinal, pod, owner }
+    Entry { index: at, address, ordinal, pod, owner }
 }
 
 #[cfg(test)]
@@ -70,8 +70,8 @@ mod tests {
             {"ipAddress": "10.0.0.3", "owner": {"statefulSet": {"name": "s", "namespace": "db", "index": -1}}},
             {"ipAddress": "10.0.0.4"},
         ]});
-        let (entries, bad) = read(&status);
-        let read: Vec<_> = entries.iter().map(|it| (it.at, it.address.to_string(), it.owner.to_string())).collect();
+        let (entries, bad) = parse_entries(&status);
+        let read: Vec<_> = entries.iter().map(|it| (it.index, it.address.to_string(), it.owner.to_string())).collect();
         let expected =
             [(0, "10.0.0.2", "Pod db/p"), (2, "fd00::1", "StatefulSet db/s"), (6, "10.0.0.4", "an unnamed owner")];
         assert!(read.iter().map(|(at, ip, owner)| (*at, ip.as_str(), owner.as_str())).eq(expected), "{read:?}");

@@ -11,20 +11,20 @@ use super::entries::OrdinalId;
 
 /// An address that the ledger holds for an ordinal.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Held {
+pub struct ReservedAddress {
     pub ordinal: OrdinalId,
     /// The key and the UID of the Pod that is bound to the ordinal.
     pub pod: Option<(Key, Name)>,
     /// Whether the address was replaced, and is kept only while the Pod may use it.
-    pub former: bool,
+    pub is_superseded: bool,
     /// Whether the Pod uses the address, as far as the ledger knows.
-    pub used: bool,
+    pub is_used: bool,
     /// The revision of the grant.
     pub since: u64,
 }
 
 /// The addresses that the ledger holds for ordinals, of all the pool's ranges in effect.
-pub fn holdings(ledger: &Ledger, id: &PoolId, row: &PoolRow) -> BTreeMap<IpAddr, Held> {
+pub fn list_reserved_addresses(ledger: &Ledger, id: &PoolId, row: &PoolRow) -> BTreeMap<IpAddr, ReservedAddress> {
     let tables = ledger.tables();
     let mut all = BTreeMap::new();
     let inside = row.ranges.iter().flat_map(|range| tables.grants().range(range.first()..=range.last()));
@@ -34,7 +34,10 @@ pub fn holdings(ledger: &Ledger, id: &PoolId, row: &PoolRow) -> BTreeMap<IpAddr,
             let bound = tables.ordinals().get(&ordinal).and_then(|row| row.pod);
             let pod = bound.map(|it| (Key::pod(&it.pod.namespace, &it.pod.name), it.pod.uid));
             let used = ledger.pod_using(address).is_some();
-            all.insert(address, Held { ordinal, pod, former: *former, used, since: grant.stamp.revision });
+            all.insert(
+                address,
+                ReservedAddress { ordinal, pod, is_superseded: *former, is_used: used, since: grant.stamp.revision },
+            );
         }
     }
     all

@@ -23,7 +23,7 @@ pub struct Merged {
 ///
 /// A StatefulSet's entries are added all or none, and the StatefulSet with the oldest grant goes first. StatefulSets in
 /// `held_back` are skipped. Nothing is added that makes the status larger than `largest` bytes.
-pub fn merge(
+pub fn merge_entries(
     status: &Value,
     released: &BTreeSet<usize>,
     missing: Vec<Missing>,
@@ -158,7 +158,7 @@ mod tests {
         for (what, list, released, missing, held_back, expected) in rows {
             let released = released.into_iter().collect();
             let held_back = held_back.into_iter().map(id).collect();
-            let merged = merge(&status(&list), &released, missing, &held_back, STATUS_MAX);
+            let merged = merge_entries(&status(&list), &released, missing, &held_back, STATUS_MAX);
             assert_eq!(merged.status, expected.map(|list| status(&list)), "{what}");
             assert_eq!(merged.too_large, BTreeMap::new(), "{what}");
         }
@@ -167,7 +167,8 @@ mod tests {
     #[test]
     fn a_missing_list_is_made() {
         for there in [Value::Null, json!({}), json!({"ipAddresses": null})] {
-            let merged = merge(&there, &BTreeSet::new(), vec![missing("s", 0, 2, 1)], &BTreeSet::new(), STATUS_MAX);
+            let merged =
+                merge_entries(&there, &BTreeSet::new(), vec![missing("s", 0, 2, 1)], &BTreeSet::new(), STATUS_MAX);
             assert_eq!(merged.status, Some(json!({"ipAddresses": [entry("s", 0, 2)]})), "{there}");
         }
     }
@@ -179,7 +180,7 @@ mod tests {
         let one = json_bytes(&entry("s", 0, 5)) + 1;
         let room = |entries: usize| {
             let largest = json_bytes(&there) + entries * one;
-            let merged = merge(&there, &BTreeSet::new(), all(), &BTreeSet::new(), largest);
+            let merged = merge_entries(&there, &BTreeSet::new(), all(), &BTreeSet::new(), largest);
             if let Some(status) = &merged.status {
                 assert!(json_bytes(status) <= largest);
             }

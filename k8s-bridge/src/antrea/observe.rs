@@ -17,12 +17,12 @@ use crate::mirror::Next;
 use crate::watch::Cache;
 
 /// The delay before a failed proposal is retried.
-const PAUSE: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// The most Pods that are rebound in one entry.
 const REBOUND_MAX: usize = 64;
 
 /// Records the list's new entries in the ledger, and rebinds displaced Pods.
-pub async fn observe<L: Ledger>(
+pub async fn record_foreign_entries<L: Ledger>(
     ledger: &TermLedger<L>,
     cache: &Cache,
     report: &Report,
@@ -32,7 +32,7 @@ pub async fn observe<L: Ledger>(
     // The ledger never takes an address from an ordinal whose Pod is bound. So displaced Pods are unbound before the
     // observation, and bound again after it, all in one entry.
     let (unbind, bind): (Vec<Action>, Vec<Action>) =
-        view.displaced.iter().take(REBOUND_MAX).filter_map(|pod| rebinding(cache, pod)).unzip();
+        view.displaced.iter().take(REBOUND_MAX).filter_map(|pod| build_rebind_actions(cache, pod)).unzip();
     let at = unbind.len();
     let observe = Action::Observe(view.unobserved.clone());
     let actions = unbind.into_iter().chain([observe]).chain(bind).collect();
@@ -47,17 +47,17 @@ pub async fn observe<L: Ledger>(
             if is_more { Next::At(Instant::now()) } else { Next::UpToDate }
         }
         // The next leader reads the list again.
-        Err(Unproposed::NotLeader) => Next::At(Instant::now() + PAUSE),
+        Err(Unproposed::NotLeader) => Next::At(Instant::now() + RETRY_DELAY),
         Err(Unproposed::Again(why) | Unproposed::TooLarge(why)) => {
             warn!(%pool, why, "failed to record IPPool status entries from other writers; retrying");
             report.failed(&why);
-            Next::At(Instant::now() + PAUSE)
+            Next::At(Instant::now() + RETRY_DELAY)
         }
     }
 }
 
 /// The actions that unbind a Pod and bind it again.
-fn rebinding(cache: &Cache, pod: &Key) -> Option<(Action, Action)> {
+fn build_rebind_actions(cache: &Cache, pod: &Key) -> Option<(Action, Action)> {
     let live = cache.get(pod)?;
     let namespace = cache.namespace(&pod.namespace);
     let bind = translate::translate(live.object.as_ref().ok()?, namespace.as_ref()).ok()?.action?;

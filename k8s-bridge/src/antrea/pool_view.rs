@@ -14,9 +14,9 @@ use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{Action, PoolId, Range, Revision, pool_spec};
 
 use super::displaced_pods::DisplacedPods;
-use super::entries::{Entry, OrdinalId, read};
-use super::holdings::{Held, holdings};
-use super::merge::{Merged, merge};
+use super::entries::{Entry, OrdinalId, parse_entries};
+use super::holdings::{ReservedAddress, list_reserved_addresses};
+use super::merge::{Merged, merge_entries};
 use super::shared_list::{Missing, Ownership, SharedList};
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
@@ -27,7 +27,7 @@ pub struct PoolView {
     pub live: Arc<Live>,
     entries: Vec<Entry>,
     ownership: Vec<Ownership>,
-    held: BTreeMap<IpAddr, Held>,
+    held: BTreeMap<IpAddr, ReservedAddress>,
     /// The ledger's revision when `held` was read.
     pub revision: Revision,
     /// The ranges that Antrea's allocator uses with the pool's current spec.
@@ -56,9 +56,9 @@ impl PoolView {
             let row = tables.pools().get(id).filter(|row| row.wanted.uid == live.uid)?;
             let accepted = live.object.as_ref().map(|pool| Accepted::of(tables, pool)).unwrap_or_default();
             let in_force = row.waiting.is_none().then(|| row.ranges.clone());
-            Some((holdings(ledger, id, row), in_force, tables.clock().revision, accepted))
+            Some((list_reserved_addresses(ledger, id, row), in_force, tables.clock().revision, accepted))
         })?;
-        let (entries, bad) = read(&live.status);
+        let (entries, bad) = parse_entries(&live.status);
         let mut bad_entries = BTreeSet::from_iter(bad);
         if let Some(ranges) = ranges_in_force {
             let outside = entries.iter().filter(|it| !ranges.iter().any(|range| range.contains(it.address)));
@@ -66,21 +66,22 @@ impl PoolView {
                 .extend(outside.map(|it| format!("{} (owner: {}) is outside the pool's ranges", it.address, it.owner)));
         }
         let was_held = |address, ordinal: &OrdinalId| {
-            let before = ledger.held_before(address);
+            let before = ledger.previous_holder(address);
             matches!(before, Some(Holder::Ordinal { id, ordinal: of, .. }) if (&id, of) == (&ordinal.0, ordinal.1))
         };
-        let ownership = list.ownership(&live.status, &live.resource_version, &entries, &held, was_held);
-        let observed = observation(&entries, &ownership);
+        let ownership = list.classify_entries(&live.status, &live.resource_version, &entries, &held, was_held);
+        let observed = build_observation(&entries, &ownership);
         let unobserved = |rebound: &_| ledger.read(|ledger| ledger.unobserved(&id.name, &observed, rebound));
         let mut unknown = unobserved(&BTreeSet::new());
         let is_known = unknown.is_empty();
         let displaced = DisplacedPods { ledger, cache, list, held: &held }.find(&entries, &ownership, is_known);
         if !displaced.is_empty() {
-            let is_displaced = |held: &&Held| held.pod.as_ref().is_some_and(|(pod, _)| displaced.contains(pod));
+            let is_displaced =
+                |held: &&ReservedAddress| held.pod.as_ref().is_some_and(|(pod, _)| displaced.contains(pod));
             unknown = unobserved(&held.values().filter(is_displaced).map(|held| held.ordinal.clone()).collect());
         }
         let is_observed = is_known && displaced.is_empty();
-        let usable = usable(&live, accepted);
+        let usable = usable_ranges(&live, accepted);
         Some(PoolView {
             live,
             entries,
@@ -97,7 +98,7 @@ impl PoolView {
 
     /// Whether a reservation may be waiting for the unrecorded changes: another writer has an entry for one of its
     /// ordinals or addresses, or addresses have become free.
-    pub fn is_awaited<L: Ledger>(&self, ledger: &TermLedger<L>) -> bool {
+    pub fn may_block_reservation<L: Ledger>(&self, ledger: &TermLedger<L>) -> bool {
         let mut others = self.entries.iter().zip(&self.ownership).filter(|(_, it)| **it == Ownership::Others);
         let waits = || ledger.read(|ledger| ledger.tables().reservations().values().any(|row| row.waiting.is_some()));
         !self.displaced.is_empty()
@@ -107,23 +108,23 @@ impl PoolView {
 
     /// The list with the missing entries added and the released ones removed. Also returns, for each StatefulSet with
     /// unlisted addresses, the reason.
-    pub fn merged(&self, list: &SharedList) -> (Merged, BTreeMap<StatefulSetId, Lacking>) {
+    pub fn merge_with_ledger(&self, list: &SharedList) -> (Merged, BTreeMap<StatefulSetId, UnlistedCause>) {
         let mut listed: BTreeMap<IpAddr, Ownership> = BTreeMap::new();
         let mut released = BTreeSet::new();
         let mut held_back: BTreeSet<StatefulSetId> = BTreeSet::new();
         for (entry, ownership) in self.entries.iter().zip(&self.ownership) {
             listed.insert(entry.address, *ownership);
             match (ownership, &entry.ordinal) {
-                (Ownership::Released, _) => drop(released.insert(entry.at)),
+                (Ownership::Released, _) => drop(released.insert(entry.index)),
                 // Once the ledger knows this entry, the address may become the ordinal's own.
                 (Ownership::Others, Some((id, _))) if !self.is_observed => drop(held_back.insert(id.clone())),
                 _ => {}
             }
         }
         let mut missing = Vec::new();
-        let mut lacking: BTreeMap<StatefulSetId, Lacking> = BTreeMap::new();
+        let mut unlisted: BTreeMap<StatefulSetId, UnlistedCause> = BTreeMap::new();
         for (address, held) in &self.held {
-            if held.former && !held.used && !list.has_shown(*address, &held.ordinal) {
+            if held.is_superseded && !held.is_used && !list.was_listed(*address, &held.ordinal) {
                 // The address was superseded before it was ever listed.
                 continue;
             }
@@ -131,39 +132,39 @@ impl PoolView {
             let is_displaced = held.pod.as_ref().is_some_and(|(pod, _)| self.displaced.contains(pod));
             let why = match listed.get(address) {
                 Some(Ownership::Ours) => continue,
-                _ if is_displaced => Lacking::Taken(*address),
-                Some(Ownership::Others) => Lacking::Taken(*address),
+                _ if is_displaced => UnlistedCause::Taken(*address),
+                Some(Ownership::Others) => UnlistedCause::Taken(*address),
                 // Agents refuse every allocation from a pool whose list has an address outside their ranges.
-                None if !self.usable.iter().any(|range| range.contains(*address)) => Lacking::Outside(*address),
-                None | Some(Ownership::Released) => Lacking::Unwritten,
+                None if !self.usable.iter().any(|range| range.contains(*address)) => UnlistedCause::Outside(*address),
+                None | Some(Ownership::Released) => UnlistedCause::Unwritten,
             };
             let id = &held.ordinal.0;
-            if why == Lacking::Unwritten {
+            if why == UnlistedCause::Unwritten {
                 missing.push(Missing {
                     address: *address,
                     ordinal: held.ordinal.clone(),
-                    entry: list.entry(*address, held),
+                    entry: list.build_entry(*address, held),
                     since: held.since,
                 });
             } else {
                 held_back.insert(id.clone());
             }
-            if !held.former {
-                let worst = lacking.entry(id.clone()).or_insert(Lacking::Unwritten);
+            if !held.is_superseded {
+                let worst = unlisted.entry(id.clone()).or_insert(UnlistedCause::Unwritten);
                 *worst = (*worst).max(why);
             }
         }
-        let merged = merge(&self.live.status, &released, missing, &held_back, STATUS_MAX);
+        let merged = merge_entries(&self.live.status, &released, missing, &held_back, STATUS_MAX);
         for (id, count) in &merged.too_large {
-            lacking.insert(id.clone(), Lacking::NoRoom(*count));
+            unlisted.insert(id.clone(), UnlistedCause::NoRoom(*count));
         }
-        (merged, lacking)
+        (merged, unlisted)
     }
 }
 
 /// Why a StatefulSet's addresses are not in the list, in ascending order of severity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Lacking {
+pub enum UnlistedCause {
     /// They are about to be written.
     Unwritten,
     /// The list assigns this address to another owner. The ledger is about to record that, and to replan.
@@ -174,20 +175,20 @@ pub enum Lacking {
     NoRoom(usize),
 }
 
-impl Lacking {
+impl UnlistedCause {
     /// Whether it persists until an operator acts.
-    pub fn lasts(self) -> bool {
-        matches!(self, Lacking::Outside(_) | Lacking::NoRoom(_))
+    pub fn is_persistent(self) -> bool {
+        matches!(self, UnlistedCause::Outside(_) | UnlistedCause::NoRoom(_))
     }
 
-    pub fn why(self, pool: &Key) -> String {
+    pub fn format_message(self, pool: &Key) -> String {
         match self {
-            Lacking::Unwritten => format!("the status of {pool} does not list the reserved addresses yet"),
-            Lacking::Taken(address) => format!("the status of {pool} assigns {address} to another owner"),
-            Lacking::Outside(address) => {
+            UnlistedCause::Unwritten => format!("the status of {pool} does not list the reserved addresses yet"),
+            UnlistedCause::Taken(address) => format!("the status of {pool} assigns {address} to another owner"),
+            UnlistedCause::Outside(address) => {
                 format!("{address} is outside the ranges that Antrea currently allocates from in {pool}")
             }
-            Lacking::NoRoom(count) => {
+            UnlistedCause::NoRoom(count) => {
                 let (addresses, them) = if count == 1 { ("address does", "it") } else { ("addresses do", "them") };
                 format!(
                     "{count} {addresses} not fit into the status of {pool} (limit: {STATUS_MAX} bytes), so \
@@ -199,7 +200,7 @@ impl Lacking {
 }
 
 /// The ranges that Antrea's allocator uses with the pool's current spec. Empty if the pool is invalid.
-fn usable(live: &Live, accepted: Accepted) -> Vec<Range> {
+fn usable_ranges(live: &Live, accepted: Accepted) -> Vec<Range> {
     let translated = live.object.as_ref().ok().and_then(|pool| translate_over(accepted, pool, None).ok());
     match translated.and_then(|translated| translated.action) {
         Some(Action::PutPool(put)) => pool_spec::usable_in(Mode::Antrea, &put).unwrap_or_default(),
@@ -209,7 +210,7 @@ fn usable(live: &Live, accepted: Accepted) -> Vec<Range> {
 
 /// All entries but those that are to be removed. The ledger needs Holdfast's own entries, too: they show which ordinals
 /// have an address already.
-fn observation(entries: &[Entry], ownership: &[Ownership]) -> Vec<Observed> {
+fn build_observation(entries: &[Entry], ownership: &[Ownership]) -> Vec<Observed> {
     let observed = |it: &Entry| Observed { address: it.address, owner: it.owner.clone(), ordinal: it.ordinal.clone() };
     let kept = entries.iter().zip(ownership).filter(|(_, ownership)| **ownership != Ownership::Released);
     kept.map(|(entry, _)| observed(entry)).collect()
@@ -230,9 +231,9 @@ mod tests {
         let mut allocated = reserved("10.0.0.4", "t", 0);
         allocated["owner"]["pod"] = json!({"name": "t-0", "namespace": "db"});
         let status = json!({"ipAddresses": [reserved("10.0.0.2", "s", 0), reserved("10.0.0.3", "s", 1), allocated]});
-        let (entries, _) = read(&status);
+        let (entries, _) = parse_entries(&status);
         let ownership = [Ownership::Ours, Ownership::Released, Ownership::Others];
-        let observed = observation(&entries, &ownership);
+        let observed = build_observation(&entries, &ownership);
         let observed: Vec<_> =
             observed.iter().map(|it| (it.address.to_string(), &*it.owner, it.ordinal.clone())).collect();
         let of = |set: &str, index| Some((StatefulSetId { namespace: "db".into(), name: set.into() }, index));

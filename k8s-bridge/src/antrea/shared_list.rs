@@ -14,7 +14,7 @@ use holdfast_statemachine::Name;
 use serde_json::Value;
 
 use super::entries::{Entry, OrdinalId};
-use super::holdings::Held;
+use super::holdings::ReservedAddress;
 
 /// The owner of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,14 +42,14 @@ pub struct Missing {
 /// The entries that Holdfast owns in one pool's list, during one leader session.
 #[derive(Debug, Default)]
 pub struct SharedList {
-    own: BTreeMap<(IpAddr, OrdinalId), Own>,
+    own: BTreeMap<(IpAddr, OrdinalId), OwnEntry>,
     /// The resourceVersion in which the list was last read.
-    read_in: Option<Name>,
+    last_read_version: Option<Name>,
 }
 
 /// An entry of Holdfast's.
 #[derive(Debug)]
-struct Own {
+struct OwnEntry {
     /// The entry as it was last seen, or as it is to be written.
     last: Value,
     /// The resourceVersion in which it was seen, or over which it is written.
@@ -63,21 +63,22 @@ impl SharedList {
     ///
     /// `held` has the pool's addresses that the ledger reserves for ordinals. `was_held` looks up an earlier grant in
     /// the ledger's history. It is called only for the first version, which a previous leader may have written.
-    pub fn ownership(
+    pub fn classify_entries(
         &mut self,
         status: &Value,
         version: &Name,
         entries: &[Entry],
-        held: &BTreeMap<IpAddr, Held>,
+        held: &BTreeMap<IpAddr, ReservedAddress>,
         was_held: impl Fn(IpAddr, &OrdinalId) -> bool,
     ) -> Vec<Ownership> {
-        if self.read_in.as_ref().is_some_and(|before| is_newer(before, version)) {
+        if self.last_read_version.as_ref().is_some_and(|before| is_newer(before, version)) {
             // etcd was restored to an older state. Versions count up from there, so those noted here mean nothing.
             *self = SharedList::default();
         }
         let items = listed_items(status);
-        let is_held =
-            |address, ordinal: &OrdinalId| held.get(&address).is_some_and(|held: &Held| held.ordinal == *ordinal);
+        let is_held = |address, ordinal: &OrdinalId| {
+            held.get(&address).is_some_and(|held: &ReservedAddress| held.ordinal == *ordinal)
+        };
         let mut ownership = Vec::with_capacity(entries.len());
         for entry in entries {
             let Some(ordinal) = &entry.ordinal else {
@@ -87,11 +88,12 @@ impl SharedList {
             let is_held = is_held(entry.address, ordinal);
             let key = (entry.address, ordinal.clone());
             let was_own = self.own.get(&key).is_some_and(|own| own.is_listed);
-            if !is_held && !was_own && (self.read_in.is_some() || !was_held(entry.address, ordinal)) {
+            if !is_held && !was_own && (self.last_read_version.is_some() || !was_held(entry.address, ordinal)) {
                 ownership.push(Ownership::Others);
                 continue;
             }
-            self.own.insert(key, Own { last: items[entry.at].clone(), version: version.clone(), is_listed: true });
+            self.own
+                .insert(key, OwnEntry { last: items[entry.index].clone(), version: version.clone(), is_listed: true });
             ownership.push(match (is_held, &entry.pod) {
                 (true, _) => Ownership::Ours,
                 (false, None) => Ownership::Released,
@@ -99,7 +101,7 @@ impl SharedList {
                 (false, Some(_)) => Ownership::Others,
             });
         }
-        self.read_in = Some(version.clone());
+        self.last_read_version = Some(version.clone());
         let listed: BTreeSet<(IpAddr, &OrdinalId)> =
             entries.iter().filter_map(|entry| Some((entry.address, entry.ordinal.as_ref()?))).collect();
         self.own.retain(|(address, ordinal), own| {
@@ -112,34 +114,34 @@ impl SharedList {
         ownership
     }
 
-    pub fn has_shown(&self, address: IpAddr, ordinal: &OrdinalId) -> bool {
+    pub fn was_listed(&self, address: IpAddr, ordinal: &OrdinalId) -> bool {
         self.own.contains_key(&(address, ordinal.clone()))
     }
 
     /// Builds a missing entry. If it was listed before and the same Pod is still bound, it is restored unchanged.
-    pub fn entry(&self, address: IpAddr, held: &Held) -> Value {
+    pub fn build_entry(&self, address: IpAddr, held: &ReservedAddress) -> Value {
         let last = self.own.get(&(address, held.ordinal.clone())).map(|own| &own.last);
         let pod = |entry: &Value| {
             let pod = entry.pointer("/owner/pod")?;
             Some(Key::pod(&pod.get("namespace")?.as_str()?.into(), &pod.get("name")?.as_str()?.into()))
         };
         let same_pod = |entry: &&Value| held.pod.as_ref().is_some_and(|(bound, _)| pod(entry).as_ref() == Some(bound));
-        last.filter(same_pod).cloned().unwrap_or_else(|| reserved(address, &held.ordinal))
+        last.filter(same_pod).cloned().unwrap_or_else(|| build_reserved_entry(address, &held.ordinal))
     }
 
     /// Records entries before they are written over this version, because the response may get lost.
-    pub fn intend(&mut self, version: &Name, missing: &[Missing]) {
+    pub fn record_pending_write(&mut self, version: &Name, missing: &[Missing]) {
         for Missing { address, ordinal, entry, .. } in missing {
-            let own = Own { last: entry.clone(), version: version.clone(), is_listed: true };
+            let own = OwnEntry { last: entry.clone(), version: version.clone(), is_listed: true };
             self.own.insert((*address, ordinal.clone()), own);
         }
     }
 
     /// Rolls back entries whose write failed. `listed_before` has the addresses that were listed before that write.
-    pub fn withdraw(&mut self, missing: &[Missing], shown: &BTreeSet<IpAddr>) {
+    pub fn roll_back_write(&mut self, missing: &[Missing], listed_before: &BTreeSet<IpAddr>) {
         for Missing { address, ordinal, .. } in missing {
             let key = (*address, ordinal.clone());
-            if !shown.contains(address) {
+            if !listed_before.contains(address) {
                 self.own.remove(&key);
             } else if let Some(own) = self.own.get_mut(&key) {
                 own.is_listed = false;
@@ -148,13 +150,13 @@ impl SharedList {
     }
 
     /// The addresses of these entries that were ever listed for their ordinals.
-    pub fn shown(&self, missing: &[Missing]) -> BTreeSet<IpAddr> {
-        missing.iter().filter(|it| self.has_shown(it.address, &it.ordinal)).map(|it| it.address).collect()
+    pub fn filter_listed_before(&self, missing: &[Missing]) -> BTreeSet<IpAddr> {
+        missing.iter().filter(|it| self.was_listed(it.address, &it.ordinal)).map(|it| it.address).collect()
     }
 }
 
 /// A new entry. Agents look for the canonical text of the address and for the Pod's ordinal.
-fn reserved(address: IpAddr, (id, ordinal): &OrdinalId) -> Value {
+fn build_reserved_entry(address: IpAddr, (id, ordinal): &OrdinalId) -> Value {
     serde_json::json!({
         "ipAddress": address.to_string(),
         "phase": "Reserved",
@@ -167,18 +169,18 @@ mod tests {
     use holdfast_statemachine::command::StatefulSetId;
     use serde_json::json;
 
-    use super::super::entries::read;
+    use super::super::entries::parse_entries;
     use super::*;
 
     fn of(set: &str, index: u32) -> OrdinalId {
         (StatefulSetId { namespace: "db".into(), name: set.into() }, index)
     }
 
-    fn held(list: &[(u8, &str, u32)]) -> BTreeMap<IpAddr, Held> {
+    fn held(list: &[(u8, &str, u32)]) -> BTreeMap<IpAddr, ReservedAddress> {
         let pod = |set: &str, index| (Key::pod(&"db".into(), &format!("{set}-{index}").into()), "uid".into());
         let one = |(last, set, index): &(u8, &str, u32)| {
             let (ordinal, pod) = (of(set, *index), Some(pod(set, *index)));
-            (ip(*last), Held { ordinal, pod, former: false, used: true, since: 1 })
+            (ip(*last), ReservedAddress { ordinal, pod, is_superseded: false, is_used: true, since: 1 })
         };
         list.iter().map(one).collect()
     }
@@ -188,7 +190,7 @@ mod tests {
     }
 
     fn own(last: u8, set: &str, index: u32) -> Value {
-        reserved(ip(last), &of(set, index))
+        build_reserved_entry(ip(last), &of(set, index))
     }
 
     fn missing(last: u8, set: &str, index: u32) -> Vec<Missing> {
@@ -215,7 +217,7 @@ mod tests {
         }
 
         /// Reads the next version of the pool.
-        fn read(&mut self, entries: &[Value], held: &BTreeMap<IpAddr, Held>) -> Vec<Ownership> {
+        fn read(&mut self, entries: &[Value], held: &BTreeMap<IpAddr, ReservedAddress>) -> Vec<Ownership> {
             self.version += 1;
             self.read_version(self.version, entries, held, false)
         }
@@ -224,13 +226,13 @@ mod tests {
             &mut self,
             version: u64,
             entries: &[Value],
-            held: &BTreeMap<IpAddr, Held>,
+            held: &BTreeMap<IpAddr, ReservedAddress>,
             was_held: bool,
         ) -> Vec<Ownership> {
             let status = json!({"ipAddresses": entries});
-            let (entries, bad) = read(&status);
+            let (entries, bad) = parse_entries(&status);
             assert_eq!(bad, [""; 0]);
-            self.list.ownership(&status, &version.to_string().into(), &entries, held, |_, _| was_held)
+            self.list.classify_entries(&status, &version.to_string().into(), &entries, held, |_, _| was_held)
         }
 
         fn version(&self) -> Name {
@@ -272,17 +274,17 @@ mod tests {
         let ours = held(&[(2, "s", 0)]);
         pool.read(&[], &ours);
         let entries = missing(2, "s", 0);
-        pool.list.intend(&pool.version(), &entries);
+        pool.list.record_pending_write(&pool.version(), &entries);
         // The old version is read again, the ledger releases the address, and then the write shows.
         pool.read_version(pool.version, &[], &held(&[]), false);
         assert_eq!(pool.read(&[own(2, "s", 0)], &held(&[])), [Ownership::Released]);
         // A write that failed leaves nothing behind.
         let mut pool = Pool::new();
         pool.read(&[], &ours);
-        let shown = pool.list.shown(&entries);
-        pool.list.intend(&pool.version(), &entries);
-        pool.list.withdraw(&entries, &shown);
-        assert!(!pool.list.has_shown(ip(2), &of("s", 0)));
+        let listed_before = pool.list.filter_listed_before(&entries);
+        pool.list.record_pending_write(&pool.version(), &entries);
+        pool.list.roll_back_write(&entries, &listed_before);
+        assert!(!pool.list.was_listed(ip(2), &of("s", 0)));
         assert_eq!(pool.read(&[own(2, "s", 0)], &held(&[])), [Ownership::Others]);
     }
 
@@ -292,11 +294,11 @@ mod tests {
         let ours = held(&[(2, "s", 0)]);
         pool.read(&[own(2, "t", 0)], &held(&[(2, "t", 0)]));
         let entries = missing(2, "s", 0);
-        pool.list.intend(&pool.version(), &entries);
-        pool.list.withdraw(&entries, &BTreeSet::new());
+        pool.list.record_pending_write(&pool.version(), &entries);
+        pool.list.roll_back_write(&entries, &BTreeSet::new());
         assert_eq!(pool.read(&[own(2, "t", 0)], &ours), [Ownership::Released]);
         // Nor does a write whose answer was lost.
-        pool.list.intend(&pool.version(), &entries);
+        pool.list.record_pending_write(&pool.version(), &entries);
         assert_eq!(pool.read(&[own(2, "t", 0)], &ours), [Ownership::Released]);
         assert_eq!(pool.read(&[own(2, "s", 0)], &held(&[])), [Ownership::Others]);
     }
@@ -316,7 +318,7 @@ mod tests {
         let mut pool = Pool::new();
         let (ours, none) = (held(&[(2, "s", 0)]), held(&[]));
         pool.read(&[], &ours);
-        pool.list.intend(&pool.version(), &missing(2, "s", 0));
+        pool.list.record_pending_write(&pool.version(), &missing(2, "s", 0));
         // The write is lost, and versions restart from a lower one.
         assert_eq!(pool.read_version(5, &[own(3, "s", 1)], &ours, true), [Ownership::Released]);
         // So it is not mistaken for an entry that is listed already, when another writer has an equal one.
@@ -330,12 +332,12 @@ mod tests {
         let ours = held(&[(2, "s", 0), (3, "s", 1)]);
         pool.read(&[allocated(2, "s", 0), own(3, "s", 1)], &ours);
         pool.read(&[], &ours);
-        assert_eq!(pool.list.entry(ip(2), &ours[&ip(2)]), allocated(2, "s", 0));
-        assert_eq!(pool.list.entry(ip(3), &ours[&ip(3)]), own(3, "s", 1));
+        assert_eq!(pool.list.build_entry(ip(2), &ours[&ip(2)]), allocated(2, "s", 0));
+        assert_eq!(pool.list.build_entry(ip(3), &ours[&ip(3)]), own(3, "s", 1));
         // No Pod is bound any more, or another ordinal holds the address.
-        let nobody = Held { pod: None, ..ours[&ip(2)].clone() };
-        assert_eq!(pool.list.entry(ip(2), &nobody), own(2, "s", 0));
-        let other = Held { ordinal: of("t", 0), ..ours[&ip(2)].clone() };
-        assert_eq!(pool.list.entry(ip(2), &other), own(2, "t", 0));
+        let nobody = ReservedAddress { pod: None, ..ours[&ip(2)].clone() };
+        assert_eq!(pool.list.build_entry(ip(2), &nobody), own(2, "s", 0));
+        let other = ReservedAddress { ordinal: of("t", 0), ..ours[&ip(2)].clone() };
+        assert_eq!(pool.list.build_entry(ip(2), &other), own(2, "t", 0));
     }
 }

@@ -14,11 +14,11 @@ use holdfast_statemachine::{Name, PoolId, PoolKind, Revision};
 use tokio::time::Instant;
 use tracing::warn;
 
-use super::observe::observe;
-use super::pool_view::{Lacking, PoolView};
+use super::observe::record_foreign_entries;
+use super::pool_view::{PoolView, UnlistedCause};
 use super::shared_list::SharedList;
 use crate::events::Event;
-use crate::events::unlisted::{Change, Lack};
+use crate::events::unlisted::{Change, MissingReason};
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::mirror::{Failure, Next, Pass, Strategy, put_status};
@@ -26,10 +26,10 @@ use crate::mirror::{Failure, Next, Pass, Strategy, put_status};
 /// The most writes in one pass while they fail with conflicts.
 const ATTEMPTS: usize = 16;
 /// The delay after that many conflicts, so that other writers get through.
-const BREATH: Duration = Duration::from_millis(20);
+const CONFLICT_BACKOFF: Duration = Duration::from_millis(20);
 /// The minimum interval between two observations of one list, unless a reservation may be waiting for one. Agents
 /// change the list for each Pod, and each observation is a log entry.
-const GATHERED: Duration = Duration::from_millis(100);
+const OBSERVE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Adds and removes Holdfast's entries in the lists of IPPools. Nothing else is written in this mode.
 pub struct Antrea<L> {
@@ -38,7 +38,7 @@ pub struct Antrea<L> {
 
 /// The state of one pool between passes.
 #[derive(Debug, Default)]
-pub struct Remembered {
+pub struct ExtraState {
     list: SharedList,
     /// The invalid entries that have been reported.
     bad_entries: BTreeSet<String>,
@@ -47,58 +47,58 @@ pub struct Remembered {
 }
 
 impl<L: Ledger> Strategy for Antrea<L> {
-    type Remembered = Remembered;
+    type ExtraState = ExtraState;
 
-    async fn write_spec(&self, pass: &mut Pass<Remembered>) -> Next {
+    async fn write_spec(&self, pass: &mut Pass<ExtraState>) -> Next {
         if pass.key.kind == Kind::IpPool { Next::Status } else { Next::UpToDate }
     }
 
-    async fn write_status(&self, pass: &mut Pass<Remembered>) -> Next {
+    async fn write_status(&self, pass: &mut Pass<ExtraState>) -> Next {
         for _ in 0..ATTEMPTS {
-            let Some(live) = pass.newest() else {
-                tell_lacking(pass, 0, BTreeMap::new());
+            let Some(live) = pass.newest_version() else {
+                report_unlisted(pass, 0, BTreeMap::new());
                 return Next::Gone;
             };
-            let Some(view) = self.view(pass, live) else { return Next::UpToDate };
-            let (merged, lacking) = view.merged(&pass.state.memory.list);
-            tell_lacking(pass, view.revision, lacking);
-            let Some(status) = merged.status else { return self.observe(pass, &view).await };
+            let Some(view) = self.build_view(pass, live) else { return Next::UpToDate };
+            let (merged, unlisted) = view.merge_with_ledger(&pass.state.extra.list);
+            report_unlisted(pass, view.revision, unlisted);
+            let Some(status) = merged.status else { return self.observe_if_due(pass, &view).await };
             let bytes = json_bytes(&status);
             // Agents wait for a new entry before they start a Pod. Nothing waits for a removal.
             let namespaces: BTreeSet<Name> =
                 merged.added.iter().map(|added| added.ordinal.0.namespace.clone()).collect();
             let awaited = if namespaces.is_empty() { Awaited::ByNobody } else { Awaited::ByPods(namespaces) };
-            if let Some(at) = pass.wait_for_status(bytes, awaited, Instant::now()) {
-                return match self.observe(pass, &view).await {
+            if let Some(at) = pass.reserve_status_write(bytes, awaited, Instant::now()) {
+                return match self.observe_if_due(pass, &view).await {
                     Next::At(earlier) => Next::At(earlier.min(at)),
                     _ => Next::At(at),
                 };
             }
             let version = &view.live.resource_version;
-            let shown = pass.state.memory.list.shown(&merged.added);
-            pass.state.memory.list.intend(version, &merged.added);
+            let listed_before = pass.state.extra.list.filter_listed_before(&merged.added);
+            pass.state.extra.list.record_pending_write(version, &merged.added);
             let began = Instant::now();
             match put_status(&pass.context.objects.client, &pass.key, version, &status).await {
                 Ok(live) => {
-                    pass.wrote_status(bytes, began);
+                    pass.record_status_write(bytes, began);
                     pass.state.answered(live);
                 }
                 Err(failure) => {
-                    if matches!(failure, Failure::Outdated) {
-                        pass.state.memory.list.withdraw(&merged.added, &shown);
+                    if matches!(failure, Failure::Conflict) {
+                        pass.state.extra.list.roll_back_write(&merged.added, &listed_before);
                     }
-                    if let Some(next) = pass.failed(failure).await {
+                    if let Some(next) = pass.handle_failure(failure).await {
                         return next;
                     }
                 }
             }
         }
-        if let Some(live) = pass.newest()
-            && let Some(view) = self.view(pass, live)
+        if let Some(live) = pass.newest_version()
+            && let Some(view) = self.build_view(pass, live)
         {
-            self.observe(pass, &view).await;
+            self.observe_if_due(pass, &view).await;
         }
-        Next::At(Instant::now() + BREATH.mul_f64(rand::random_range(0.5..1.5)))
+        Next::At(Instant::now() + CONFLICT_BACKOFF.mul_f64(rand::random_range(0.5..1.5)))
     }
 }
 
@@ -107,50 +107,53 @@ impl<L: Ledger> Antrea<L> {
         Antrea { ledger }
     }
 
-    fn view(&self, pass: &mut Pass<Remembered>, live: Arc<Live>) -> Option<PoolView> {
+    fn build_view(&self, pass: &mut Pass<ExtraState>, live: Arc<Live>) -> Option<PoolView> {
         let id = PoolId { kind: PoolKind::IpPool, name: pass.key.name.clone() };
-        let list = &mut pass.state.memory.list;
+        let list = &mut pass.state.extra.list;
         let view = PoolView::new(&self.ledger, &pass.context.objects.cache, list, &id, live)?;
         warn_bad_entries(pass, &view);
         Some(view)
     }
 
-    async fn observe(&self, pass: &mut Pass<Remembered>, view: &PoolView) -> Next {
+    async fn observe_if_due(&self, pass: &mut Pass<ExtraState>, view: &PoolView) -> Next {
         if view.is_observed {
             return Next::UpToDate;
         }
-        let (now, memory) = (Instant::now(), &mut pass.state.memory);
-        if let Some(at) = memory.observed_at.map(|at| at + GATHERED).filter(|at| *at > now)
-            && !view.is_awaited(&self.ledger)
+        let (now, memory) = (Instant::now(), &mut pass.state.extra);
+        if let Some(at) = memory.observed_at.map(|at| at + OBSERVE_INTERVAL).filter(|at| *at > now)
+            && !view.may_block_reservation(&self.ledger)
         {
             return Next::At(at);
         }
         memory.observed_at = Some(now);
         let context = &pass.context;
-        observe(&self.ledger, &context.objects.cache, &context.feedback.report, &pass.key, view).await
+        record_foreign_entries(&self.ledger, &context.objects.cache, &context.feedback.report, &pass.key, view).await
     }
 }
 
 /// Warns, once each, of entries that are ignored, or that fail every allocation of the agents.
-fn warn_bad_entries(pass: &mut Pass<Remembered>, view: &PoolView) {
-    for why in view.bad_entries.difference(&pass.state.memory.bad_entries) {
+fn warn_bad_entries(pass: &mut Pass<ExtraState>, view: &PoolView) {
+    for why in view.bad_entries.difference(&pass.state.extra.bad_entries) {
         warn!(pool = %pass.key, why, "ignoring an invalid entry in IPPool status.ipAddresses");
         let note = format!("ignoring an entry in status.ipAddresses: {why}");
         let event = Event::new(pass.key.clone(), view.live.uid.clone(), EventReason::BadEntry, note);
         pass.context.feedback.recorder.record(event);
     }
-    pass.state.memory.bad_entries.clone_from(&view.bad_entries);
+    pass.state.extra.bad_entries.clone_from(&view.bad_entries);
 }
 
 /// Records the StatefulSets whose addresses are not listed, so that their Reservations report it. Emits a Warning where
 /// an operator must act.
-fn tell_lacking(pass: &Pass<Remembered>, revision: Revision, lacking: BTreeMap<StatefulSetId, Lacking>) {
+fn report_unlisted(pass: &Pass<ExtraState>, revision: Revision, unlisted: BTreeMap<StatefulSetId, UnlistedCause>) {
     let (context, pool) = (&pass.context, &pass.key);
-    let lack = |lacking: Lacking| Lack { why: lacking.why(pool), lasts: lacking.lasts() };
-    let lacks = lacking.into_iter().map(|(id, lacking)| (id, lack(lacking))).collect();
-    for Change { id, before, now } in context.feedback.unlisted.compared(&pool.name, revision, lacks) {
+    let lack = |unlisted: UnlistedCause| MissingReason {
+        why: unlisted.format_message(pool),
+        is_persistent: unlisted.is_persistent(),
+    };
+    let lacks = unlisted.into_iter().map(|(id, unlisted)| (id, lack(unlisted))).collect();
+    for Change { id, before, now } in context.feedback.unlisted.record_comparison(&pool.name, revision, lacks) {
         let key = Key::stateful_set(&id);
-        context.queues.show_reservation(key.clone());
+        context.queues.queue_reservation_write(key.clone());
         if before == now {
             continue;
         }
@@ -168,6 +171,6 @@ fn tell_lacking(pass: &Pass<Remembered>, revision: Revision, lacking: BTreeMap<S
         });
         let uid = context.objects.cache.uid(&key).unwrap_or_default();
         // Each new leader finds this again.
-        context.feedback.recorder.record(Event::new(key, uid, reason, note).again(None));
+        context.feedback.recorder.record(Event::new(key, uid, reason, note).into_repetition(None));
     }
 }

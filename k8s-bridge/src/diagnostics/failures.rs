@@ -10,29 +10,29 @@ use jiff::Timestamp;
 pub struct Failures {
     listed: BTreeMap<Key, (Timestamp, String)>,
     /// The objects beyond [`Failures::LISTED_MAX`].
-    others: BTreeSet<Key>,
+    unlisted: BTreeSet<Key>,
 }
 
 impl Failures {
     /// The maximum number of objects whose error is kept. While the API server is unreachable, every write fails.
     pub const LISTED_MAX: usize = 100;
-    const WHY_MAX: usize = 1_024;
+    const REASON_BYTES_MAX: usize = 1_024;
 
     /// Records the latest failure of an object.
     pub fn add(&mut self, object: &Key, at: Timestamp, mut why: String) {
         if self.listed.len() >= Failures::LISTED_MAX && !self.listed.contains_key(object) {
-            self.others.insert(object.clone());
+            self.unlisted.insert(object.clone());
             return;
         }
-        why.truncate(why.floor_char_boundary(Failures::WHY_MAX));
-        self.others.remove(object);
+        why.truncate(why.floor_char_boundary(Failures::REASON_BYTES_MAX));
+        self.unlisted.remove(object);
         self.listed.insert(object.clone(), (at, why));
     }
 
     /// Clears the failure of an object that is up to date or deleted.
     pub fn remove(&mut self, object: &Key) {
         if self.listed.remove(object).is_none() {
-            self.others.remove(object);
+            self.unlisted.remove(object);
         }
     }
 
@@ -43,7 +43,7 @@ impl Failures {
 
     /// The number of failed objects, listed or not.
     pub fn total(&self) -> usize {
-        self.listed.len() + self.others.len()
+        self.listed.len() + self.unlisted.len()
     }
 }
 

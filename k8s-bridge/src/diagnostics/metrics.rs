@@ -15,7 +15,7 @@ pub struct Metrics {
     pub status_write: Histogram,
     /// Writes that failed because the object had changed in the meantime.
     pub conflicts: Counter,
-    session: Mutex<Option<Weak<dyn Loaded>>>,
+    session: Mutex<Option<Weak<dyn LoadSource>>>,
 }
 
 /// The queue lengths and rate limit usage of a leader session. A usage is above 1 while writes are throttled.
@@ -38,7 +38,7 @@ pub struct Load {
 }
 
 /// The part of a leader session that owns its work queues and rate limits.
-pub(crate) trait Loaded: Send + Sync {
+pub(crate) trait LoadSource: Send + Sync {
     fn load(&self) -> Load;
 }
 
@@ -62,7 +62,7 @@ impl Metrics {
     }
 
     /// Reports the load of this session until the session is dropped.
-    pub(crate) fn follow(&self, session: Weak<dyn Loaded>) {
+    pub(crate) fn set_load_source(&self, session: Weak<dyn LoadSource>) {
         *self.session.lock() = Some(session);
     }
 }

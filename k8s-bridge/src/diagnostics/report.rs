@@ -88,7 +88,7 @@ pub struct Backlog {
 }
 
 impl Backlog {
-    fn of_all(backlogs: impl Iterator<Item = Backlog> + Clone) -> (usize, Option<Instant>) {
+    fn sum(backlogs: impl Iterator<Item = Backlog> + Clone) -> (usize, Option<Instant>) {
         (backlogs.clone().map(|of| of.objects).sum(), backlogs.filter_map(|of| of.since).min())
     }
 }
@@ -115,13 +115,13 @@ impl PassedOver {
     /// The maximum number of listed claims. The ledger keeps the same number of conflicts.
     pub const LISTED_MAX: usize = AdoptionRow::CONFLICTS_MAX;
     /// The same limit as for an Event's note. A claim may be of any length.
-    const WHY_MAX: usize = 1_024;
+    const REASON_BYTES_MAX: usize = 1_024;
 
     /// Records a skipped claim.
     pub fn add(&mut self, object: Key, mut why: String) {
         self.total += 1;
         if self.listed.len() < PassedOver::LISTED_MAX {
-            why.truncate(why.floor_char_boundary(PassedOver::WHY_MAX));
+            why.truncate(why.floor_char_boundary(PassedOver::REASON_BYTES_MAX));
             self.listed.push((object, why));
         }
     }
@@ -174,15 +174,15 @@ impl Report {
 
     /// Records that the watch of a kind is established.
     pub fn watch_is_up(&self, kind: Kind) {
-        self.watch(kind, None);
+        self.set_watch_state(kind, None);
     }
 
     /// Records that the watch of a kind is broken, and why.
     pub fn watch_is_down(&self, kind: Kind, why: &impl ToString) {
-        self.watch(kind, Some(why.to_string()));
+        self.set_watch_state(kind, Some(why.to_string()));
     }
 
-    fn watch(&self, kind: Kind, down: Option<String>) {
+    fn set_watch_state(&self, kind: Kind, down: Option<String>) {
         self.change(|state| {
             let watch = state.watches.get(&kind).filter(|watch| watch.down.is_some() == down.is_some());
             let since = watch.map_or_else(Timestamp::now, |watch| watch.since);
@@ -222,22 +222,34 @@ impl Report {
     }
 
     /// Records a lane's pending writes, and the subset that the rate limit delays.
-    pub fn behind(&self, lane: Lane, unwritten: Backlog, held_back: Backlog) {
+    pub fn set_backlog(&self, lane: Lane, unwritten: Backlog, held_back: Backlog) {
         self.change(|state| {
             let Some(lane) = state.lanes.get_mut(&lane) else { return };
             (lane.unwritten, lane.held_back) = (unwritten, held_back);
             let lanes = state.lanes.values();
-            (state.unwritten, state.behind_since) = Backlog::of_all(lanes.clone().map(|lane| lane.unwritten));
-            (state.held_back, state.held_back_since) = Backlog::of_all(lanes.map(|lane| lane.held_back));
+            (state.unwritten, state.behind_since) = Backlog::sum(lanes.clone().map(|lane| lane.unwritten));
+            (state.held_back, state.held_back_since) = Backlog::sum(lanes.map(|lane| lane.held_back));
         });
     }
 
+    #[doc(hidden)]
+    #[deprecated = "use `set_backlog`"]
+    pub fn behind(&self, lane: Lane, unwritten: Backlog, held_back: Backlog) {
+        self.set_backlog(lane, unwritten, held_back);
+    }
+
     /// Records that the cluster does not meet the requirements of the mode, and why.
-    pub fn unfit(&self, why: &impl ToString) {
+    pub fn record_preflight_failure(&self, why: &impl ToString) {
         self.change(|state| {
             let since = if let Phase::Unfit { since, .. } = state.phase { since } else { Timestamp::now() };
             state.phase = Phase::Unfit { since, why: why.to_string() };
         });
+    }
+
+    #[doc(hidden)]
+    #[deprecated = "use `record_preflight_failure`"]
+    pub fn unfit(&self, why: &impl ToString) {
+        self.record_preflight_failure(why);
     }
 
     /// Resets the state after a leader session, except for the last error and the skipped claims.
@@ -287,10 +299,10 @@ mod tests {
         let now = Instant::now();
         let (none, two) = (Backlog::default(), Backlog { objects: 2, since: Some(now) });
         let three = Backlog { objects: 3, since: Some(now + std::time::Duration::from_secs(1)) };
-        report.behind(Lane::Addresses, two, none);
-        report.behind(Lane::Placement, three, three);
+        report.set_backlog(Lane::Addresses, two, none);
+        report.set_backlog(Lane::Placement, three, three);
         assert_eq!((report.state().unwritten, report.state().behind_since), (5, Some(now)));
-        report.behind(Lane::Addresses, none, none);
+        report.set_backlog(Lane::Addresses, none, none);
         assert_eq!((report.state().unwritten, report.state().held_back), (3, 3));
         report.end_session();
         report.enter_lane(Lane::Placement, Phase::Working);

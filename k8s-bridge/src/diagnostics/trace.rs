@@ -32,7 +32,7 @@ impl WaitingTraces {
     }
 
     /// Moves an object's pending traces to `left`, which holds those left over from earlier passes.
-    pub(crate) fn hand_over(&self, object: &Key, left: &mut Vec<Arc<dyn Trace>>) {
+    pub(crate) fn drain_into(&self, object: &Key, left: &mut Vec<Arc<dyn Trace>>) {
         left.extend(self.0.lock().remove(object).unwrap_or_default());
         left.truncate(WAITING_MAX);
     }

@@ -15,7 +15,7 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use super::feedback::Feedback;
-use super::{Event, last_due};
+use super::{Event, last_repetition_due};
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::watch::{Objects, WorkQueues};
@@ -60,10 +60,10 @@ impl<L: Ledger> DuplicateMonitor<L> {
             let (mut by_pool, mut count) = (BTreeMap::new(), 0);
             for ((address, scope, pods), since) in since.iter().filter(|(_, since)| **since <= now) {
                 let note = format!("{} and {} both use {address}: delete one of them", pods[0].0, pods[1].0);
-                let reminder = last_due(*since, now);
+                let reminder = last_repetition_due(*since, now);
                 for (key, uid) in pods.iter().filter(|_| reminder.unwrap_or(*since) > last_scan) {
                     let event = Event::new(key.clone(), uid.clone(), EventReason::DuplicateAddress, note.clone());
-                    self.feedback.recorder.record(event.again(reminder));
+                    self.feedback.recorder.record(event.into_repetition(reminder));
                 }
                 if let Scope::Pool(name) = scope {
                     by_pool.entry(Key::cluster(Kind::IpPool, name.clone())).or_insert(note);
@@ -71,7 +71,7 @@ impl<L: Ledger> DuplicateMonitor<L> {
                 count += 1;
             }
             self.feedback.report.change(|state| state.duplicate_addresses = count);
-            self.feedback.set_duplicates(by_pool).iter().for_each(|pool| self.queues.mirror_if_written(pool));
+            self.feedback.set_duplicates(by_pool).iter().for_each(|pool| self.queues.queue_write(pool));
             last_scan = now;
         }
     }
@@ -96,7 +96,7 @@ impl<L: Ledger> DuplicateMonitor<L> {
             _ if is_fenced => None,
             Some(PoolId { kind: PoolKind::IpPool, name }) => Some(Scope::Pool(name)),
             _ => {
-                let network = pod.shown_addresses().into_iter().find(|it| it.address == address)?.network;
+                let network = pod.reported_addresses().into_iter().find(|it| it.address == address)?.network;
                 Some(network.map_or(Scope::Cluster, |network| scope_of(&network, self.find_plugin(&network), node)))
             }
         }

@@ -40,12 +40,12 @@ impl Feedback {
         self.refusals.lock().get(key).map(|(refusal, _)| refusal.clone())
     }
 
-    pub fn refused(&self) -> Vec<(Key, Timestamp)> {
+    pub fn list_refused(&self) -> Vec<(Key, Timestamp)> {
         self.refusals.lock().iter().map(|(key, (_, since))| (key.clone(), *since)).collect()
     }
 
     /// Returns whether the refusal is new or has changed.
-    pub fn refuse(&self, key: &Key, refusal: Refusal, since: Timestamp) -> bool {
+    pub fn set_refusal(&self, key: &Key, refusal: Refusal, since: Timestamp) -> bool {
         let message = refusal.message.clone();
         let mut refusals = self.refusals.lock();
         if refusals.get(key).is_some_and(|(before, _)| *before == refusal) {
@@ -58,7 +58,7 @@ impl Feedback {
     }
 
     /// Returns whether the object was refused before.
-    pub fn accept(&self, key: &Key) -> bool {
+    pub fn clear_refusal(&self, key: &Key) -> bool {
         let is_new = self.refusals.lock().remove(key).is_some();
         if is_new {
             self.report.change(|state| state.refused.remove(key));
@@ -66,7 +66,7 @@ impl Feedback {
         is_new
     }
 
-    pub fn duplicate(&self, pool: &Key) -> Option<String> {
+    pub fn duplicate_ip_message(&self, pool: &Key) -> Option<String> {
         self.duplicates.lock().get(pool).cloned()
     }
 
@@ -79,7 +79,7 @@ impl Feedback {
     }
 
     /// Forgets an object that is gone.
-    pub fn forget(&self, key: &Key) {
+    pub fn forget_object(&self, key: &Key) {
         self.refusals.lock().remove(key);
         self.report.change(|state| {
             state.refused.remove(key);

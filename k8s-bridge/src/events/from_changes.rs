@@ -17,17 +17,17 @@ use super::event::Event;
 const BLOCKS_MAX: usize = 8;
 
 /// One address of an ordinal.
-type Held = (PoolId, IpAddr, u32);
+type OrdinalAddress = (PoolId, IpAddr, u32);
 
 /// The changes of one StatefulSet in one entry.
 #[derive(Default)]
 struct SetChanges {
-    granted: Vec<Held>,
+    granted: Vec<OrdinalAddress>,
     /// Superseded addresses that become current again.
-    regained: Vec<Held>,
+    regained: Vec<OrdinalAddress>,
     /// Addresses that were replaced, and are kept while Pods use them.
-    superseded: Vec<Held>,
-    released: Vec<Held>,
+    superseded: Vec<OrdinalAddress>,
+    released: Vec<OrdinalAddress>,
     waits: Vec<Waiting>,
     /// Whether its wait has ended.
     is_met: bool,
@@ -61,25 +61,25 @@ pub fn from_changes(changes: &[Change], why_excluded: impl Fn(&Name) -> Option<S
     let mut events = all.others;
     for (id, set) in all.sets {
         let before = events.len();
-        of_set(&Key::stateful_set(&id), set, &mut events);
+        push_set_events(&Key::stateful_set(&id), set, &mut events);
         if let Some(network) = id.network() {
             events[before..].iter_mut().for_each(|event| event.note = format!("network {network}: {}", event.note));
         }
     }
     for (name, egress) in all.egresses {
         if !egress.gone {
-            of_egress(&Key::cluster(Kind::Egress, name), egress, &why_excluded, &mut events);
+            push_egress_events(&Key::cluster(Kind::Egress, name), egress, &why_excluded, &mut events);
         }
     }
     events
 }
 
 impl Changes {
-    fn set(&mut self, id: &StatefulSetId) -> &mut SetChanges {
+    fn set_changes_mut(&mut self, id: &StatefulSetId) -> &mut SetChanges {
         self.sets.entry(id.clone()).or_default()
     }
 
-    fn egress(&mut self, name: &Name) -> &mut EgressChanges {
+    fn egress_changes_mut(&mut self, name: &Name) -> &mut EgressChanges {
         self.egresses.entry(name.clone()).or_default()
     }
 
@@ -88,35 +88,35 @@ impl Changes {
         match event {
             Event::Granted { address, pool, holder } => match holder {
                 Holder::Ordinal { id, ordinal, .. } => {
-                    self.set(id).granted.push((pool.clone(), *address, *ordinal));
+                    self.set_changes_mut(id).granted.push((pool.clone(), *address, *ordinal));
                 }
-                Holder::Egress { name } => drop(self.egress(name).granted.insert(*address, pool.clone())),
+                Holder::Egress { name } => drop(self.egress_changes_mut(name).granted.insert(*address, pool.clone())),
                 _ => {}
             },
             Event::Released { address, pool, holder, .. } => match holder {
                 Holder::Ordinal { id, ordinal, .. } => {
-                    self.set(id).released.push((pool.clone(), *address, *ordinal));
+                    self.set_changes_mut(id).released.push((pool.clone(), *address, *ordinal));
                 }
-                Holder::Egress { name } => drop(self.egress(name).released.insert(*address)),
+                Holder::Egress { name } => drop(self.egress_changes_mut(name).released.insert(*address)),
                 _ => {}
             },
             Event::Transferred { address, pool, to: Holder::Ordinal { id, ordinal, former }, .. } => {
-                let set = self.set(id);
+                let set = self.set_changes_mut(id);
                 let list = if *former { &mut set.superseded } else { &mut set.regained };
                 list.push((pool.clone(), *address, *ordinal));
             }
             Event::Placed { address, egress, from, to, why } => {
-                self.egress(egress).moved.insert(*address, (from.clone(), Some(to.clone()), *why));
+                self.egress_changes_mut(egress).moved.insert(*address, (from.clone(), Some(to.clone()), *why));
             }
             Event::Unplaced { address, egress, from, why } if *why != MoveReason::AddressGone => {
-                self.egress(egress).moved.insert(*address, (Some(from.clone()), None, *why));
+                self.egress_changes_mut(egress).moved.insert(*address, (Some(from.clone()), None, *why));
             }
-            Event::Waits { object, waiting, .. } => self.waits(object, waiting),
+            Event::Waits { object, waiting, .. } => self.add_waits(object, waiting),
             Event::Met { object: ObjectId::Pool(pool), .. } => {
-                self.pool(pool, EventReason::InForce, "the ranges in the spec are in effect".to_owned());
+                self.add_pool_event(pool, EventReason::InForce, "the ranges in the spec are in effect".to_owned());
             }
             Event::Met { object: ObjectId::Reservation(id), .. } => {
-                let set = self.set(id);
+                let set = self.set_changes_mut(id);
                 set.waits.clear();
                 set.is_met = true;
             }
@@ -130,7 +130,7 @@ impl Changes {
                 let about = Key::pod(&pod.namespace, &pod.name);
                 self.others.push(super::Event::new(about, "".into(), EventReason::AddressConflict, note));
             }
-            Event::Deleted(ObjectId::Egress(name)) => self.egress(name).gone = true,
+            Event::Deleted(ObjectId::Egress(name)) => self.egress_changes_mut(name).gone = true,
             Event::Put(ObjectId::Egress(name)) => {
                 if let Some(egress) = self.egresses.get_mut(name) {
                     egress.gone = false;
@@ -140,40 +140,40 @@ impl Changes {
         }
     }
 
-    fn waits(&mut self, object: &ObjectId, waiting: &[Waiting]) {
+    fn add_waits(&mut self, object: &ObjectId, waiting: &[Waiting]) {
         match object {
             ObjectId::Reservation(id) => {
-                let set = self.set(id);
+                let set = self.set_changes_mut(id);
                 set.waits = waiting.to_vec();
                 set.is_met = false;
             }
-            ObjectId::Egress(name) => self.egress(name).waits.extend_from_slice(waiting),
+            ObjectId::Egress(name) => self.egress_changes_mut(name).waits.extend_from_slice(waiting),
             ObjectId::Pool(pool) => {
-                self.pool(
+                self.add_pool_event(
                     pool,
                     EventReason::NotInForce,
-                    format!("the ranges in the spec are not in effect: {}", lines(waiting)),
+                    format!("the ranges in the spec are not in effect: {}", join_reasons(waiting)),
                 );
             }
             _ => {}
         }
     }
 
-    fn pool(&mut self, pool: &PoolId, reason: EventReason, note: String) {
+    fn add_pool_event(&mut self, pool: &PoolId, reason: EventReason, note: String) {
         self.others.push(Event::new(Key::pool(pool), "".into(), reason, note));
     }
 }
 
 /// The note of a `Waiting` Event.
-pub fn waits(waiting: &[Waiting]) -> String {
-    format!("waiting: {}", lines(waiting))
+pub fn format_waiting_note(waiting: &[Waiting]) -> String {
+    format!("waiting: {}", join_reasons(waiting))
 }
 
-fn lines(waiting: &[Waiting]) -> String {
+fn join_reasons(waiting: &[Waiting]) -> String {
     waiting.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
 }
 
-fn of_set(about: &Key, set: SetChanges, events: &mut Vec<Event>) {
+fn push_set_events(about: &Key, set: SetChanges, events: &mut Vec<Event>) {
     let SetChanges { granted, regained, superseded, released, waits: waiting, is_met } = set;
     let mut add = |reason, note| events.push(Event::new(about.clone(), "".into(), reason, note));
     let moved = !superseded.is_empty() || !regained.is_empty();
@@ -181,18 +181,18 @@ fn of_set(about: &Key, set: SetChanges, events: &mut Vec<Event>) {
     if moved && !now.is_empty() {
         let former = match superseded.len() {
             0 => String::new(),
-            1 => format!("; keeping {} while Pods use it", blocks(superseded)),
-            _ => format!("; keeping {} while Pods use them", blocks(superseded)),
+            1 => format!("; keeping {} while Pods use it", format_blocks(superseded)),
+            _ => format!("; keeping {} while Pods use them", format_blocks(superseded)),
         };
-        add(EventReason::Moved, format!("moved to {}{former}", blocks(now)));
+        add(EventReason::Moved, format!("moved to {}{former}", format_blocks(now)));
     } else if !now.is_empty() {
-        add(EventReason::Reserved, format!("reserved {}", blocks(now)));
+        add(EventReason::Reserved, format!("reserved {}", format_blocks(now)));
     }
     if !released.is_empty() {
-        add(EventReason::Released, format!("released {}", blocks(released)));
+        add(EventReason::Released, format!("released {}", format_blocks(released)));
     }
     if !waiting.is_empty() {
-        add(EventReason::Waiting, waits(&waiting));
+        add(EventReason::Waiting, format_waiting_note(&waiting));
     }
     if is_met {
         add(EventReason::NoLongerWaiting, "no longer waiting for addresses".to_owned());
@@ -200,28 +200,29 @@ fn of_set(about: &Key, set: SetChanges, events: &mut Vec<Event>) {
 }
 
 /// `10.0.0.2-6 of IPPool web for ordinals 0-4; ...`
-fn blocks(mut held: Vec<Held>) -> String {
+fn format_blocks(mut held: Vec<OrdinalAddress>) -> String {
     held.sort_unstable();
-    let mut blocks: Vec<(Held, Held)> = Vec::new();
+    let mut blocks: Vec<(OrdinalAddress, OrdinalAddress)> = Vec::new();
     for one in held {
         match blocks.last_mut() {
-            Some((_, last)) if follows(last, &one) => *last = one,
+            Some((_, last)) if is_consecutive(last, &one) => *last = one,
             _ => blocks.push((one.clone(), one)),
         }
     }
     let more = blocks.len().saturating_sub(BLOCKS_MAX);
-    let mut text: Vec<String> = blocks.into_iter().take(BLOCKS_MAX).map(|(first, last)| block(&first, &last)).collect();
+    let mut text: Vec<String> =
+        blocks.into_iter().take(BLOCKS_MAX).map(|(first, last)| format_block(&first, &last)).collect();
     if more > 0 {
         text.push(format!("and {more} more"));
     }
     text.join("; ")
 }
 
-fn follows(last: &Held, next: &Held) -> bool {
+fn is_consecutive(last: &OrdinalAddress, next: &OrdinalAddress) -> bool {
     last.0 == next.0 && address::offset(last.1, 1) == Some(next.1) && last.2.checked_add(1) == Some(next.2)
 }
 
-fn block((pool, first, from): &Held, (_, last, to): &Held) -> String {
+fn format_block((pool, first, from): &OrdinalAddress, (_, last, to): &OrdinalAddress) -> String {
     if first == last {
         return format!("{first} from {pool} for ordinal {from}");
     }
@@ -229,7 +230,7 @@ fn block((pool, first, from): &Held, (_, last, to): &Held) -> String {
     format!("{range} from {pool} for ordinals {from}-{to}")
 }
 
-fn of_egress(
+fn push_egress_events(
     about: &Key,
     egress: EgressChanges,
     why_excluded: impl Fn(&Name) -> Option<String>,
@@ -250,7 +251,7 @@ fn of_egress(
     }
     for (address, (from, to, why)) in moved {
         let detail = from.as_ref().filter(|_| why == MoveReason::NodeExcluded).and_then(&why_excluded);
-        let why = detail.as_deref().unwrap_or(text(why));
+        let why = detail.as_deref().unwrap_or(describe_move_reason(why));
         match (from, to) {
             (Some(from), Some(to)) => {
                 add(EventReason::Moved, format!("{address} moved from Node {from} to Node {to}: {why}"));
@@ -263,11 +264,11 @@ fn of_egress(
         }
     }
     if !waiting.is_empty() {
-        add(EventReason::Waiting, waits(&waiting));
+        add(EventReason::Waiting, format_waiting_note(&waiting));
     }
 }
 
-fn text(why: MoveReason) -> &'static str {
+fn describe_move_reason(why: MoveReason) -> &'static str {
     match why {
         MoveReason::Homeless => "it was unassigned",
         MoveReason::NodeNotReady => "the Node is not ready",
@@ -298,7 +299,7 @@ mod tests {
     }
 
     fn lines(events: Vec<Event>) -> Vec<String> {
-        let line = |event: super::Event| format!("{} {}: {}", event.about, event.reason, event.note);
+        let line = |event: super::Event| format!("{} {}: {}", event.regarding, event.reason, event.note);
         from_changes(&changes(events), |_| None).into_iter().map(line).collect()
     }
 

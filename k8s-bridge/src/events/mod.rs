@@ -27,9 +27,9 @@ pub(crate) mod unlisted;
 mod writer;
 
 pub use event::Event;
-pub use from_changes::{from_changes, waits};
-pub use recorder::Recorder;
+pub use from_changes::{format_waiting_note, from_changes};
 #[cfg(test)]
-pub use recorder::Unwritten;
-pub use repetition::last_due;
+pub use recorder::EventReceivers;
+pub use recorder::Recorder;
+pub use repetition::last_repetition_due;
 pub use writer::{create, micro_time, write};

@@ -19,9 +19,9 @@ use crate::watch::Objects;
 /// A report ends this long after its agent's last heartbeat. That outlasts a restart of the agent.
 const EXPIRY: Duration = Duration::from_mins(1);
 /// The minimum interval between the Events of one Node, however often its problems change.
-const RATE_LIMIT: Duration = Duration::from_secs(10);
+const EVENT_INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// The API server forgets an Event after an hour.
-const REPEAT: Duration = Duration::from_mins(30);
+const REPEAT_INTERVAL: Duration = Duration::from_mins(30);
 
 /// The problems of all Nodes, during the present leader session.
 #[derive(Debug, Default)]
@@ -46,7 +46,8 @@ impl Reported {
     /// Whether Events are due. If so, marks them as emitted.
     fn take_due(&mut self) -> bool {
         let is_due = self.emitted.as_ref().is_none_or(|(problems, at)| {
-            self.at.saturating_duration_since(*at) >= if *problems == self.problems { REPEAT } else { RATE_LIMIT }
+            self.at.saturating_duration_since(*at)
+                >= if *problems == self.problems { REPEAT_INTERVAL } else { EVENT_INTERVAL_MIN }
         });
         if is_due && !self.problems.is_empty() {
             self.emitted = Some((self.problems.clone(), self.at));
@@ -57,7 +58,7 @@ impl Reported {
 
 impl NodeProblems {
     /// Resets the state for a new leader session.
-    pub(crate) fn begin(&self, objects: &Arc<Objects>, feedback: &Arc<Feedback>) {
+    pub(crate) fn start_session(&self, objects: &Arc<Objects>, feedback: &Arc<Feedback>) {
         let (objects, feedback) = (Arc::downgrade(objects), Arc::downgrade(feedback));
         *self.0.lock() = State { objects, feedback, nodes: BTreeMap::new() };
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_k8s_objects::reasons::Urgency;
+use holdfast_k8s_objects::reasons::EventPriority;
 use jiff::Timestamp;
 use tokio::sync::mpsc;
 use tracing::{debug, info};
@@ -11,45 +11,48 @@ use super::event::Event;
 use crate::diagnostics::report::Report;
 
 /// The queue length for each priority. The writer drains it in less than a minute.
-const WAITING_MAX: usize = 1_024;
+const QUEUE_CAPACITY: usize = 1_024;
 
-type Recorded = (Timestamp, Event);
+type TimedEvent = (Timestamp, Event);
 
 /// The receiving ends of the Event queues. Each Event comes with its time.
-pub struct Unwritten {
+pub struct EventReceivers {
     /// Events that require action.
-    pub act: mpsc::Receiver<Recorded>,
+    pub action_required: mpsc::Receiver<TimedEvent>,
     /// Informational Events.
-    pub know: mpsc::Receiver<Recorded>,
+    pub informational: mpsc::Receiver<TimedEvent>,
     /// Repetitions of Events that users may have seen.
-    pub remember: mpsc::Receiver<Recorded>,
+    pub repetitions: mpsc::Receiver<TimedEvent>,
 }
 
 /// Queues Events without blocking.
 #[derive(Debug)]
 pub struct Recorder {
-    act: mpsc::Sender<Recorded>,
-    know: mpsc::Sender<Recorded>,
-    remember: mpsc::Sender<Recorded>,
+    action_required: mpsc::Sender<TimedEvent>,
+    informational: mpsc::Sender<TimedEvent>,
+    repetitions: mpsc::Sender<TimedEvent>,
     report: Arc<Report>,
 }
 
 impl Recorder {
-    pub fn new(report: Arc<Report>) -> (Recorder, Unwritten) {
-        let (act, to_act) = mpsc::channel(WAITING_MAX);
-        let (know, to_know) = mpsc::channel(WAITING_MAX);
-        let (remember, to_remember) = mpsc::channel(WAITING_MAX);
-        (Recorder { act, know, remember, report }, Unwritten { act: to_act, know: to_know, remember: to_remember })
+    pub fn new(report: Arc<Report>) -> (Recorder, EventReceivers) {
+        let (action_required, to_act) = mpsc::channel(QUEUE_CAPACITY);
+        let (informational, to_know) = mpsc::channel(QUEUE_CAPACITY);
+        let (repetitions, to_remember) = mpsc::channel(QUEUE_CAPACITY);
+        (
+            Recorder { action_required, informational, repetitions, report },
+            EventReceivers { action_required: to_act, informational: to_know, repetitions: to_remember },
+        )
     }
 
     /// Logs an Event and queues it. If its queue is full, drops and counts it, and returns `false`.
     pub fn record(&self, event: Event) -> bool {
-        let queue = match event.urgency {
-            Urgency::Act => &self.act,
-            Urgency::Know => &self.know,
-            Urgency::Remember => &self.remember,
+        let queue = match event.priority {
+            EventPriority::Act => &self.action_required,
+            EventPriority::Know => &self.informational,
+            EventPriority::Remember => &self.repetitions,
         };
-        log(&event);
+        log_event(&event);
         let has_room = queue.try_send((Timestamp::now(), event)).is_ok();
         if !has_room {
             self.report.change(|state| state.events_dropped += 1);
@@ -58,15 +61,15 @@ impl Recorder {
     }
 
     /// Waits for space in the queue of repetitions, so that none is dropped when thousands fall due together.
-    pub async fn room(&self) {
+    pub async fn wait_for_capacity(&self) {
         // The writer ends with the leader session, and so does the caller.
-        drop(self.remember.reserve().await);
+        drop(self.repetitions.reserve().await);
     }
 }
 
-fn log(event: &Event) {
-    let Event { about, reason, note, .. } = event;
-    if event.urgency == Urgency::Remember {
+fn log_event(event: &Event) {
+    let Event { regarding: about, reason, note, .. } = event;
+    if event.priority == EventPriority::Remember {
         debug!(%about, %reason, "{note}");
     } else {
         info!(%about, %reason, "{note}");

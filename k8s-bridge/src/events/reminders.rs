@@ -15,7 +15,7 @@ use holdfast_statemachine::{Millis, Source};
 use jiff::Timestamp;
 
 use super::feedback::Feedback;
-use crate::events::{Event, last_due, waits};
+use crate::events::{Event, format_waiting_note, last_repetition_due};
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::watch::Objects;
@@ -45,46 +45,46 @@ impl<L: Ledger> Reminders<L> {
         loop {
             tokio::time::sleep(period).await;
             let now = Timestamp::now();
-            self.remind(after, now).await;
+            self.emit_due(after, now).await;
             after = now;
         }
     }
 
     /// Re-emits every Event that fell due in `(after, until]`. Blocks while the Event queue is full.
-    async fn remind(&self, after: Timestamp, until: Timestamp) {
-        let due = |since| last_due(since, until).filter(|due| *due > after);
-        let refused = self.feedback.refused().into_iter().filter_map(|(key, since)| Some((key, due(since)?)));
+    async fn emit_due(&self, after: Timestamp, until: Timestamp) {
+        let due = |since| last_repetition_due(since, until).filter(|due| *due > after);
+        let refused = self.feedback.list_refused().into_iter().filter_map(|(key, since)| Some((key, due(since)?)));
         for (key, due) in refused.collect::<Vec<_>>() {
-            self.feedback.recorder.room().await;
+            self.feedback.recorder.wait_for_capacity().await;
             if let Some(refusal) = self.feedback.refusal(&key) {
-                self.tell(key, EventReason::Refused, refusal.message, due);
+                self.emit_reminder(key, EventReason::Refused, refusal.message, due);
             }
         }
-        for (id, due) in self.waiting(due) {
-            self.feedback.recorder.room().await;
+        for (id, due) in self.find_due_waits(due) {
+            self.feedback.recorder.wait_for_capacity().await;
             // The reasons may have changed since the wait began, and it may be over.
             let waiting = self.ledger.read(|ledger| ledger.reservation_waiting(&id));
-            let unlisted = || self.feedback.unlisted.lasting().remove(&id).map(|why| format!("waiting: {why}"));
-            let note = if waiting.is_empty() { unlisted() } else { Some(waits(&waiting)) };
+            let unlisted = || self.feedback.unlisted.list_persistent().remove(&id).map(|why| format!("waiting: {why}"));
+            let note = if waiting.is_empty() { unlisted() } else { Some(format_waiting_note(&waiting)) };
             if let Some(note) = note {
                 let note = id.network().map(|network| format!("network {network}: {note}")).unwrap_or(note);
-                self.tell(Key::stateful_set(&id), EventReason::Waiting, note, due);
+                self.emit_reminder(Key::stateful_set(&id), EventReason::Waiting, note, due);
             }
         }
     }
 
-    fn tell(&self, key: Key, reason: EventReason, note: String, due: Timestamp) {
+    fn emit_reminder(&self, key: Key, reason: EventReason, note: String, due: Timestamp) {
         let uid = self.objects.cache.uid(&key).unwrap_or_default();
-        self.feedback.recorder.record(Event::new(key, uid, reason, note).again(Some(due)));
+        self.feedback.recorder.record(Event::new(key, uid, reason, note).into_repetition(Some(due)));
     }
 
     /// The waiting StatefulSets whose reminder is due. A wait counts from the last change of its row, which is the same
     /// on every leader.
-    fn waiting(&self, due: impl Fn(Timestamp) -> Option<Timestamp>) -> Vec<(StatefulSetId, Timestamp)> {
-        let unlisted = self.feedback.unlisted.lasting();
+    fn find_due_waits(&self, due: impl Fn(Timestamp) -> Option<Timestamp>) -> Vec<(StatefulSetId, Timestamp)> {
+        let unlisted = self.feedback.unlisted.list_persistent();
         let is_due = |id: &StatefulSetId, row: &ReservationRow| {
             let waits = (row.waiting.is_some() || unlisted.contains_key(id)) && row.source == Source::Kubernetes;
-            if waits { due(time(row.stamp.at)) } else { None }
+            if waits { due(to_timestamp(row.stamp.at)) } else { None }
         };
         let mut found = Vec::new();
         let mut after = Bound::Unbounded;
@@ -106,7 +106,7 @@ impl<L: Ledger> Reminders<L> {
     }
 }
 
-fn time(at: Millis) -> Timestamp {
+fn to_timestamp(at: Millis) -> Timestamp {
     i64::try_from(at).ok().and_then(|at| Timestamp::from_millisecond(at).ok()).unwrap_or(Timestamp::MAX)
 }
 
@@ -121,7 +121,7 @@ mod tests {
 
     use super::*;
     use crate::diagnostics::report::Report;
-    use crate::events::{Recorder, Unwritten};
+    use crate::events::{EventReceivers, Recorder};
     use crate::in_memory::InMemory;
 
     /// A time so many minutes after every entry of the ledger.
@@ -130,7 +130,7 @@ mod tests {
     }
 
     /// The reminders of a new leader, and the Events that they record.
-    fn elected(ledger: &InMemory) -> (Reminders<InMemory>, Unwritten) {
+    fn elected(ledger: &InMemory) -> (Reminders<InMemory>, EventReceivers) {
         let report = Arc::new(Report::default());
         let (recorder, events) = Recorder::new(report.clone());
         let objects = Arc::new(Objects::new(Api::new().client()));
@@ -140,8 +140,8 @@ mod tests {
 
     fn declare<T: Watchable>(ledger: &InMemory, object: &Value) {
         let wire = serde_json::from_value(object.clone()).expect("is an object");
-        let (_, live) = T::keep(wire).expect("is an object");
-        ledger.apply(live.asked().into_iter().collect());
+        let (_, live) = T::reduce_for_cache(wire).expect("is an object");
+        ledger.apply(live.desired_action().into_iter().collect());
     }
 
     fn set(name: &str, replicas: u32) -> Value {
@@ -152,9 +152,9 @@ mod tests {
     }
 
     /// The Events between two times.
-    async fn told(of: &mut (Reminders<InMemory>, Unwritten), after: i64, until: i64) -> Vec<Event> {
-        of.0.remind(at(after), at(until)).await;
-        std::iter::from_fn(|| of.1.remember.try_recv().ok()).map(|(_, event)| event).collect()
+    async fn told(of: &mut (Reminders<InMemory>, EventReceivers), after: i64, until: i64) -> Vec<Event> {
+        of.0.emit_due(at(after), at(until)).await;
+        std::iter::from_fn(|| of.1.repetitions.try_recv().ok()).map(|(_, event)| event).collect()
     }
 
     #[tokio::test]
@@ -174,7 +174,7 @@ mod tests {
         let mut leader = elected(&ledger);
         assert_eq!(told(&mut leader, 0, 9).await, []);
         let first = told(&mut leader, 9, 11).await;
-        let line = |event: &Event| format!("{} {}: {}", event.about, event.reason, event.note);
+        let line = |event: &Event| format!("{} {}: {}", event.regarding, event.reason, event.note);
         let lines = |events: &[Event]| events.iter().map(line).collect::<Vec<_>>();
         let waits = |free| {
             format!(
@@ -197,12 +197,12 @@ mod tests {
         let mut leader = elected(&InMemory::new());
         let key = Key::stateful_set(&StatefulSetId { namespace: "db".into(), name: "pg".into() });
         let refusal = Refusal { reason: ConditionReason::MALFORMED, message: "no".into(), generation: None };
-        assert!(leader.0.feedback.refuse(&key, refusal.clone(), at(0)));
+        assert!(leader.0.feedback.set_refusal(&key, refusal.clone(), at(0)));
         // The same refusal goes on.
-        assert!(!leader.0.feedback.refuse(&key, refusal, at(8)));
-        let again = Event::new(key.clone(), "".into(), EventReason::Refused, "no".into()).again(Some(at(10)));
+        assert!(!leader.0.feedback.set_refusal(&key, refusal, at(8)));
+        let again = Event::new(key.clone(), "".into(), EventReason::Refused, "no".into()).into_repetition(Some(at(10)));
         assert_eq!(told(&mut leader, 9, 11).await, [again]);
-        assert!(leader.0.feedback.accept(&key));
+        assert!(leader.0.feedback.clear_refusal(&key));
         assert_eq!(told(&mut leader, 11, 500).await, []);
     }
 
@@ -212,14 +212,14 @@ mod tests {
         for number in 0..3_000 {
             let key = Key::stateful_set(&StatefulSetId { namespace: "db".into(), name: format!("{number}").into() });
             let refusal = Refusal { reason: ConditionReason::MALFORMED, message: "no".into(), generation: None };
-            reminders.feedback.refuse(&key, refusal, at(0));
+            reminders.feedback.set_refusal(&key, refusal, at(0));
         }
         let count = async {
             for _ in 0..3_000 {
-                events.remember.recv().await.expect("another one");
+                events.repetitions.recv().await.expect("another one");
             }
         };
-        tokio::join!(reminders.remind(at(9), at(11)), count);
+        tokio::join!(reminders.emit_due(at(9), at(11)), count);
         assert_eq!(reminders.feedback.report.state().events_dropped, 0);
     }
 }

@@ -10,53 +10,53 @@ use jiff::{SignedDuration, Timestamp};
 use super::event::Event;
 
 /// A repetition within this window increments the series. A later one creates a new Event.
-const SPAN: SignedDuration = SignedDuration::from_mins(6);
+const SERIES_WINDOW: SignedDuration = SignedDuration::from_mins(6);
 /// The minimum interval between two updates of a series count.
-const PAUSE: SignedDuration = SignedDuration::from_secs(5);
+const COUNT_UPDATE_INTERVAL: SignedDuration = SignedDuration::from_secs(5);
 
 /// The fields that are equal in all Events of a series.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Identity {
+pub struct SeriesKey {
     about: Key,
     uid: Name,
     reason: EventReason,
     note: String,
 }
 
-impl Identity {
-    pub fn of(event: &Event) -> Identity {
-        let Event { about, uid, reason, note, .. } = event;
-        Identity { about: about.clone(), uid: uid.clone(), reason: *reason, note: note.clone() }
+impl SeriesKey {
+    pub fn from_event(event: &Event) -> SeriesKey {
+        let Event { regarding: about, uid, reason, note, .. } = event;
+        SeriesKey { about: about.clone(), uid: uid.clone(), reason: *reason, note: note.clone() }
     }
 }
 
 /// An Event that was created in the API server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Written {
+pub struct WrittenEvent {
     pub namespace: String,
     pub name: String,
     /// How often it was recorded.
     pub count: i32,
     /// When it was last recorded.
     pub last: Timestamp,
-    shown: i32,
-    shown_at: Timestamp,
+    written_count: i32,
+    count_written_at: Timestamp,
 }
 
 /// The Events of the last minutes.
 #[derive(Debug, Default)]
 pub struct Series {
-    written: HashMap<Identity, Written>,
+    written: HashMap<SeriesKey, WrittenEvent>,
 }
 
 impl Series {
-    pub fn has(&self, identity: &Identity, now: Timestamp) -> bool {
-        self.written.get(identity).is_some_and(|it| now.duration_since(it.last) < SPAN)
+    pub fn contains(&self, identity: &SeriesKey, now: Timestamp) -> bool {
+        self.written.get(identity).is_some_and(|it| now.duration_since(it.last) < SERIES_WINDOW)
     }
 
     /// Increments the series of an Event. Returns `false` if there is none, and the Event must be created.
-    pub fn count(&mut self, identity: &Identity, now: Timestamp) -> bool {
-        match self.written.get_mut(identity).filter(|it| now.duration_since(it.last) < SPAN) {
+    pub fn increment(&mut self, identity: &SeriesKey, now: Timestamp) -> bool {
+        match self.written.get_mut(identity).filter(|it| now.duration_since(it.last) < SERIES_WINDOW) {
             Some(written) => {
                 written.count = written.count.saturating_add(1);
                 written.last = now;
@@ -67,27 +67,31 @@ impl Series {
     }
 
     /// Records a created Event, and drops the series that have expired.
-    pub fn add(&mut self, identity: Identity, namespace: String, name: String, now: Timestamp) {
-        self.written.retain(|_, it| it.count > it.shown || now.duration_since(it.last) < SPAN);
-        self.written.insert(identity, Written { namespace, name, count: 1, last: now, shown: 1, shown_at: now });
+    pub fn add(&mut self, identity: SeriesKey, namespace: String, name: String, now: Timestamp) {
+        self.written.retain(|_, it| it.count > it.written_count || now.duration_since(it.last) < SERIES_WINDOW);
+        self.written.insert(
+            identity,
+            WrittenEvent { namespace, name, count: 1, last: now, written_count: 1, count_written_at: now },
+        );
     }
 
     /// When the next count update is due, if any.
-    pub fn next(&self) -> Option<Timestamp> {
-        self.with_new_count().map(|(_, written)| written.shown_at + PAUSE).min()
+    pub fn next_update_at(&self) -> Option<Timestamp> {
+        self.iter_pending_updates().map(|(_, written)| written.count_written_at + COUNT_UPDATE_INTERVAL).min()
     }
 
     /// Takes a series whose count update is due.
-    pub fn due(&mut self, now: Timestamp) -> Option<Written> {
-        let (identity, _) = self.with_new_count().find(|(_, it)| it.shown_at + PAUSE <= now)?;
+    pub fn take_due_update(&mut self, now: Timestamp) -> Option<WrittenEvent> {
+        let (identity, _) =
+            self.iter_pending_updates().find(|(_, it)| it.count_written_at + COUNT_UPDATE_INTERVAL <= now)?;
         let identity = identity.clone();
         let written = self.written.get_mut(&identity)?;
-        (written.shown, written.shown_at) = (written.count, now);
+        (written.written_count, written.count_written_at) = (written.count, now);
         Some(written.clone())
     }
 
-    fn with_new_count(&self) -> impl Iterator<Item = (&Identity, &Written)> {
-        self.written.iter().filter(|(_, it)| it.count > it.shown)
+    fn iter_pending_updates(&self) -> impl Iterator<Item = (&SeriesKey, &WrittenEvent)> {
+        self.written.iter().filter(|(_, it)| it.count > it.written_count)
     }
 }
 
@@ -108,19 +112,19 @@ mod tests {
     #[test]
     fn repetitions_are_counted_and_count_updates_are_rate_limited() {
         let mut series = Series::default();
-        let identity = Identity::of(&event("overlap"));
-        assert!(!series.count(&identity, at(0)));
+        let identity = SeriesKey::from_event(&event("overlap"));
+        assert!(!series.increment(&identity, at(0)));
         series.add(identity.clone(), "default".into(), "p.1".into(), at(0));
-        assert_eq!(series.next(), None);
-        assert!(series.count(&identity, at(1)));
-        assert!(series.count(&identity, at(2)));
-        assert_eq!((series.next(), series.due(at(4))), (Some(at(5)), None));
-        let due = series.due(at(5)).expect("is due");
+        assert_eq!(series.next_update_at(), None);
+        assert!(series.increment(&identity, at(1)));
+        assert!(series.increment(&identity, at(2)));
+        assert_eq!((series.next_update_at(), series.take_due_update(at(4))), (Some(at(5)), None));
+        let due = series.take_due_update(at(5)).expect("is due");
         assert_eq!((due.count, due.last, &*due.name), (3, at(2), "p.1"));
-        assert_eq!((series.next(), series.due(at(60))), (None, None));
+        assert_eq!((series.next_update_at(), series.take_due_update(at(60))), (None, None));
         // Another note makes another Event.
-        assert!(!series.count(&Identity::of(&event("held")), at(6)));
+        assert!(!series.increment(&SeriesKey::from_event(&event("held")), at(6)));
         // After six minutes a new Event begins.
-        assert!(!series.count(&identity, at(362)));
+        assert!(!series.increment(&identity, at(362)));
     }
 }

@@ -38,7 +38,7 @@ async fn urgent_events_are_written_first_under_the_rate_limit() {
     let reasons = [(EventReason::AddressNotUsed, 500), (EventReason::Reserved, 150), (EventReason::Waiting, 150)];
     let numbered = |(reason, count): (EventReason, usize)| (0..count).map(move |n| event(reason, &n.to_string()));
     let mut events: Vec<Event> = reasons.into_iter().flat_map(numbered).collect();
-    events.push(event(EventReason::Refused, "again").again(None));
+    events.push(event(EventReason::Refused, "again").into_repetition(None));
     let written = written(&Api::new(), events, 801).await;
     let mut reasons: Vec<&str> = written.iter().map(|(reason, _)| reason.as_str()).collect();
     assert_eq!(reasons.pop(), Some("Refused"), "a repetition waits for its turn");

@@ -12,22 +12,22 @@ use parking_lot::Mutex;
 
 /// The reserved addresses that are missing from each IPPool's status, during one leader session.
 #[derive(Debug, Default)]
-pub struct Unlisted(Mutex<BTreeMap<Name, Compared>>);
+pub struct Unlisted(Mutex<BTreeMap<Name, Comparison>>);
 
 /// The last comparison of one pool's status with the ledger.
 #[derive(Debug, Default)]
-struct Compared {
+struct Comparison {
     /// The ledger's revision at the comparison.
     revision: Revision,
-    sets: BTreeMap<StatefulSetId, Lack>,
+    sets: BTreeMap<StatefulSetId, MissingReason>,
 }
 
 /// Why a StatefulSet's addresses are missing from a pool's status.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Lack {
+pub struct MissingReason {
     pub why: String,
     /// Whether an operator must act. Otherwise the next passes will add the addresses.
-    pub lasts: bool,
+    pub is_persistent: bool,
 }
 
 /// A StatefulSet whose missing addresses have changed.
@@ -42,23 +42,29 @@ pub struct Change {
 
 /// Whether a pool's status lists a StatefulSet's addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Known {
+pub enum ListingState {
     /// The status has not been compared with the ledger since the newest grant.
-    NotYet,
+    NotCompared,
     /// All are listed.
     Listed,
     /// Some are missing, for this reason.
-    Lacks(String),
+    Missing(String),
 }
 
 impl Unlisted {
     /// Records the addresses that are missing from a pool's status at this revision. Returns the changes.
-    pub fn compared(&self, pool: &Name, revision: Revision, sets: BTreeMap<StatefulSetId, Lack>) -> Vec<Change> {
+    pub fn record_comparison(
+        &self,
+        pool: &Name,
+        revision: Revision,
+        sets: BTreeMap<StatefulSetId, MissingReason>,
+    ) -> Vec<Change> {
         let mut pools = self.0.lock();
         let compared = pools.entry(pool.clone()).or_default();
         compared.revision = revision;
         let before = std::mem::replace(&mut compared.sets, sets);
-        let lasting = |lack: Option<&Lack>| lack.filter(|lack| lack.lasts).map(|lack| lack.why.clone());
+        let lasting =
+            |lack: Option<&MissingReason>| lack.filter(|lack| lack.is_persistent).map(|lack| lack.why.clone());
         let all: BTreeSet<&StatefulSetId> = before.keys().chain(compared.sets.keys()).collect();
         let changed = all.into_iter().map(|id| (id, before.get(id), compared.sets.get(id)));
         let changed = changed.filter(|(_, before, now)| before != now);
@@ -66,19 +72,19 @@ impl Unlisted {
     }
 
     /// `granted_at` is the revision of the StatefulSet's newest grant in the pool.
-    pub fn of(&self, pool: &Name, id: &StatefulSetId, granted_at: Revision) -> Known {
+    pub fn listing_state(&self, pool: &Name, id: &StatefulSetId, granted_at: Revision) -> ListingState {
         match self.0.lock().get(pool) {
             Some(compared) if compared.revision >= granted_at => {
-                compared.sets.get(id).map_or(Known::Listed, |lack| Known::Lacks(lack.why.clone()))
+                compared.sets.get(id).map_or(ListingState::Listed, |lack| ListingState::Missing(lack.why.clone()))
             }
-            _ => Known::NotYet,
+            _ => ListingState::NotCompared,
         }
     }
 
     /// The StatefulSets whose addresses stay missing until an operator acts, with the reasons.
-    pub fn lasting(&self) -> BTreeMap<StatefulSetId, String> {
+    pub fn list_persistent(&self) -> BTreeMap<StatefulSetId, String> {
         let pools = self.0.lock();
-        let lacks = pools.values().flat_map(|compared| &compared.sets).filter(|(_, lack)| lack.lasts);
+        let lacks = pools.values().flat_map(|compared| &compared.sets).filter(|(_, lack)| lack.is_persistent);
         lacks.map(|(id, lack)| (id.clone(), lack.why.clone())).collect()
     }
 }
@@ -91,24 +97,30 @@ mod tests {
     fn a_grant_after_the_last_comparison_is_not_known_yet() {
         let (unlisted, pool) = (Unlisted::default(), Name::from("p"));
         let set = |name: &str| StatefulSetId { namespace: "db".into(), name: name.into() };
-        let lacks = |lasts| Lack { why: "no room".to_owned(), lasts };
+        let lacks = |lasts| MissingReason { why: "no room".to_owned(), is_persistent: lasts };
         let change = |name: &str, before: Option<&str>, now: Option<&str>| Change {
             id: set(name),
             before: before.map(str::to_owned),
             now: now.map(str::to_owned),
         };
-        assert_eq!(unlisted.of(&pool, &set("a"), 1), Known::NotYet);
+        assert_eq!(unlisted.listing_state(&pool, &set("a"), 1), ListingState::NotCompared);
         let first = BTreeMap::from([(set("a"), lacks(true))]);
-        assert_eq!(unlisted.compared(&pool, 5, first.clone()), [change("a", None, Some("no room"))]);
-        assert_eq!(unlisted.of(&pool, &set("a"), 5), Known::Lacks("no room".to_owned()));
+        assert_eq!(unlisted.record_comparison(&pool, 5, first.clone()), [change("a", None, Some("no room"))]);
+        assert_eq!(unlisted.listing_state(&pool, &set("a"), 5), ListingState::Missing("no room".to_owned()));
         assert_eq!(
-            (unlisted.of(&pool, &set("b"), 5), unlisted.of(&pool, &set("b"), 6)),
-            (Known::Listed, Known::NotYet)
+            (unlisted.listing_state(&pool, &set("b"), 5), unlisted.listing_state(&pool, &set("b"), 6)),
+            (ListingState::Listed, ListingState::NotCompared)
         );
-        assert_eq!(unlisted.compared(&pool, 6, first), []);
-        assert_eq!(unlisted.lasting(), BTreeMap::from([(set("a"), "no room".to_owned())]));
+        assert_eq!(unlisted.record_comparison(&pool, 6, first), []);
+        assert_eq!(unlisted.list_persistent(), BTreeMap::from([(set("a"), "no room".to_owned())]));
         let other = BTreeMap::from([(set("b"), lacks(false))]);
-        assert_eq!(unlisted.compared(&pool, 7, other), [change("a", Some("no room"), None), change("b", None, None)]);
-        assert_eq!((unlisted.of(&pool, &set("a"), 7), unlisted.lasting()), (Known::Listed, BTreeMap::new()));
+        assert_eq!(
+            unlisted.record_comparison(&pool, 7, other),
+            [change("a", Some("no room"), None), change("b", None, None)]
+        );
+        assert_eq!(
+            (unlisted.listing_state(&pool, &set("a"), 7), unlisted.list_persistent()),
+            (ListingState::Listed, BTreeMap::new())
+        );
     }
 }

@@ -87,11 +87,11 @@ impl ClusterParts {
 
     /// The cluster, if it has changed since the last call.
     pub fn take_change(&mut self) -> Option<Cluster> {
-        std::mem::take(&mut self.has_changed).then(|| self.whole())
+        std::mem::take(&mut self.has_changed).then(|| self.snapshot())
     }
 
     /// Builds the current [`Cluster`].
-    pub fn whole(&self) -> Cluster {
+    pub fn snapshot(&self) -> Cluster {
         let of_pods = self.nodes.values().flat_map(|(_, networks)| networks);
         let networks: BTreeSet<IpNet> = of_pods.chain(&self.services).map(IpNet::trunc).collect();
         let nodes = self.nodes.iter().map(|(name, (node, _))| (name.clone(), node.clone())).collect();

@@ -20,7 +20,7 @@ pub struct CountRateLimit {
 
 impl CountRateLimit {
     /// Records new counts, and returns the ones that may be written now.
-    pub fn pass(&mut self, counts: impl IntoIterator<Item = (Name, u32)>, now: Instant) -> BTreeMap<Name, u32> {
+    pub fn admit(&mut self, counts: impl IntoIterator<Item = (Name, u32)>, now: Instant) -> BTreeMap<Name, u32> {
         let mut due = BTreeMap::new();
         let ended = self.ends.partition_point(|(end, _)| *end <= now);
         for (_, egress) in self.ends.drain(..ended) {
@@ -40,8 +40,8 @@ impl CountRateLimit {
         due
     }
 
-    /// The time at which [`CountRateLimit::pass`] must be called again.
-    pub fn next(&self) -> Option<Instant> {
+    /// The time at which [`CountRateLimit::admit`] must be called again.
+    pub fn next_deadline(&self) -> Option<Instant> {
         self.ends.front().map(|(end, _)| *end)
     }
 }
@@ -55,7 +55,7 @@ mod tests {
         let (mut limit, begin) = (CountRateLimit::default(), Instant::now());
         let mut pass = |seconds, counts: &[(&str, u32)]| {
             let counts = counts.iter().map(|(name, count)| (Name::from(*name), *count));
-            format!("{:?}", limit.pass(counts, begin + Duration::from_secs(seconds)))
+            format!("{:?}", limit.admit(counts, begin + Duration::from_secs(seconds)))
         };
         assert_eq!(pass(0, &[("a", 1)]), r#"{"a": 1}"#);
         assert_eq!(pass(1, &[("a", 2), ("b", 7)]), r#"{"b": 7}"#);
@@ -64,6 +64,6 @@ mod tests {
         assert_eq!(pass(9, &[("a", 4)]), "{}");
         assert_eq!(pass(10, &[("a", 5)]), r#"{"a": 5}"#);
         assert_eq!(pass(15, &[]), "{}");
-        assert_eq!(limit.next(), None);
+        assert_eq!(limit.next_deadline(), None);
     }
 }

@@ -17,7 +17,7 @@ use crate::watch::{Objects, WorkQueues};
 type ByEgress<T> = Mutex<Option<BTreeMap<Name, T>>>;
 
 /// The gateway's status inputs in one leader session. An Egress is queued for a write whenever its inputs change.
-pub struct Findings {
+pub struct GatewayStatus {
     objects: Arc<Objects>,
     queues: Arc<WorkQueues>,
     realised: ByEgress<Realisations>,
@@ -25,29 +25,35 @@ pub struct Findings {
     selected: ByEgress<u32>,
 }
 
-impl Findings {
+impl GatewayStatus {
     /// Creates an empty set of status inputs.
-    pub fn new(objects: Arc<Objects>, queues: Arc<WorkQueues>) -> Findings {
-        Findings { objects, queues, realised: Mutex::default(), older: Mutex::default(), selected: Mutex::default() }
+    pub fn new(objects: Arc<Objects>, queues: Arc<WorkQueues>) -> GatewayStatus {
+        GatewayStatus {
+            objects,
+            queues,
+            realised: Mutex::default(),
+            older: Mutex::default(),
+            selected: Mutex::default(),
+        }
     }
 
     /// The data plane state of an Egress's IPs. `None` until the gateway has published.
     pub fn realised(&self, egress: &Name) -> Option<Realisations> {
-        find(&self.realised, egress)
+        find_for_egress(&self.realised, egress)
     }
 
     /// The older Egresses to which an Egress loses Pods. `None` until the Pods are listed.
     pub fn older(&self, egress: &Name) -> Option<BTreeSet<Name>> {
-        find(&self.older, egress)
+        find_for_egress(&self.older, egress)
     }
 
     /// The number of Pods that an Egress applies to. `None` until the Pods are listed.
     pub fn selected(&self, egress: &Name) -> Option<u32> {
-        find(&self.selected, egress)
+        find_for_egress(&self.selected, egress)
     }
 
     /// Updates the Pod counts of some Egresses. After the first call, every other Egress counts 0.
-    pub fn put_selected(&self, counts: BTreeMap<Name, u32>) {
+    pub fn update_pod_counts(&self, counts: BTreeMap<Name, u32>) {
         let mut selected = self.selected.lock();
         let mut changed = if selected.is_none() { self.objects.cache.keys(Kind::Egress) } else { Vec::new() };
         let all = selected.get_or_insert_default();
@@ -64,22 +70,22 @@ impl Findings {
 
     /// Replaces all overlaps.
     pub fn put_overlaps(&self, overlaps: Overlaps) {
-        self.replace(&self.older, overlaps);
+        self.replace_and_enqueue(&self.older, overlaps);
     }
 
     /// Copies the state that the gateway publishes in this term, until the future is dropped.
-    pub async fn follow(self: Arc<Self>, view: Arc<GatewayView>, term: u64) {
+    pub async fn watch_gateway(self: Arc<Self>, view: Arc<GatewayView>, term: u64) {
         let mut published = view.published();
         published.mark_changed();
         while published.changed().await.is_ok() {
             let latest = published.borrow_and_update().clone();
             if let Some((_, realised)) = latest.filter(|(of, _)| *of == term) {
-                self.replace(&self.realised, realised);
+                self.replace_and_enqueue(&self.realised, realised);
             }
         }
     }
 
-    fn replace<T: PartialEq>(&self, findings: &ByEgress<T>, now: BTreeMap<Name, T>) {
+    fn replace_and_enqueue<T: PartialEq>(&self, findings: &ByEgress<T>, now: BTreeMap<Name, T>) {
         let mut findings = findings.lock();
         let changed: Vec<Key> = match &*findings {
             None => self.objects.cache.keys(Kind::Egress),
@@ -93,7 +99,7 @@ impl Findings {
     }
 }
 
-fn find<T: Clone + Default>(findings: &ByEgress<T>, egress: &Name) -> Option<T> {
+fn find_for_egress<T: Clone + Default>(findings: &ByEgress<T>, egress: &Name) -> Option<T> {
     let findings = findings.lock();
     findings.as_ref().map(|all| all.get(egress).cloned().unwrap_or_default())
 }

@@ -32,7 +32,7 @@ mod tests;
 pub use bandwidth::{bandwidth, steering};
 pub(crate) use bgp::BgpController;
 pub use cluster::{Cluster, ClusterNode};
-pub(crate) use egress_status::Findings;
+pub(crate) use egress_status::GatewayStatus;
 pub use pod_queries::NotListed;
 pub use speaker_config::{BgpPeer, Password, SpeakerConfig};
 pub(crate) use tracker::Tracker;

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::timeout;
 
-use crate::gateway::{Findings, GatewayView, NotListed, Source, Tracker, Update, bandwidth};
+use crate::gateway::{GatewayStatus, GatewayView, NotListed, Source, Tracker, Update, bandwidth};
 use crate::in_memory::InMemory;
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
@@ -29,17 +29,17 @@ struct Fixture {
     view: Arc<GatewayView>,
     updates: UnboundedReceiver<Update>,
     source: Option<Source>,
-    findings: Arc<Findings>,
-    sightings: UnboundedSender<WatchEvent>,
+    findings: Arc<GatewayStatus>,
+    watch_events: UnboundedSender<WatchEvent>,
 }
 
 impl Fixture {
     fn new() -> Fixture {
         let view = Arc::<GatewayView>::default();
-        let (updates, sightings) = (view.subscribe(), unbounded_channel().0);
+        let (updates, watch_events) = (view.subscribe(), unbounded_channel().0);
         let api = Api::new();
         let findings = findings(&api);
-        let mut fixture = Fixture { api, ledger: InMemory::new(), view, updates, source: None, findings, sightings };
+        let mut fixture = Fixture { api, ledger: InMemory::new(), view, updates, source: None, findings, watch_events };
         fixture.begin_session();
         fixture
     }
@@ -52,21 +52,21 @@ impl Fixture {
         let tracker = Tracker::new(TermLedger::new(self.ledger.clone(), 1, "c"), source, self.findings.clone());
         let (sender, receiver) = unbounded_channel();
         tokio::spawn(tracker.run(self.api.client(), receiver));
-        self.sightings = sender;
+        self.watch_events = sender;
         self.show::<Namespaces>(json!({"metadata": {"name": "db", "labels": {"team": "a"}}}));
         for kind in [Kind::Namespace, Kind::Node, Kind::Egress] {
             self.send(WatchEvent::Listed(kind));
         }
     }
 
-    fn send(&self, sighting: WatchEvent) {
-        self.sightings.send(sighting).expect("the tracker runs");
+    fn send(&self, watch_event: WatchEvent) {
+        self.watch_events.send(watch_event).expect("the tracker runs");
     }
 
     /// Sends an informer event for an object. Returns the object's ledger actions.
     fn show<T: Watchable>(&self, object: Value) -> Vec<Action> {
         let object: Watched<T> = serde_json::from_value(object).expect("is an object");
-        let asked = object.live.asked();
+        let asked = object.live.desired_action();
         self.send(WatchEvent::Version { live: object.live, labels: object.labels });
         asked.into_iter().collect()
     }
@@ -76,28 +76,28 @@ impl Fixture {
     }
 
     /// The Pod changes in all updates until the tracker is idle.
-    async fn told(&mut self) -> String {
-        let mut told = Vec::new();
+    async fn pod_updates(&mut self) -> String {
+        let mut pod_updates = Vec::new();
         while let Some(update) = self.next().await {
-            told.extend(update.whole.then(|| "whole".to_owned()));
-            told.extend(update.pods.into_iter().map(|(address, pod)| match pod {
+            pod_updates.extend(update.whole.then(|| "whole".to_owned()));
+            pod_updates.extend(update.pods.into_iter().map(|(address, pod)| match pod {
                 Some(pod) => format!("{address} {} {}", pod.uid, pod.egress.as_deref().unwrap_or("unselected")),
                 None => format!("{address} ended"),
             }));
-            told.extend(update.awaited.into_iter().map(|(node, awaits)| format!("{node} awaits {awaits}")));
+            pod_updates.extend(update.awaited.into_iter().map(|(node, awaits)| format!("{node} awaits {awaits}")));
         }
-        told.join(", ")
+        pod_updates.join(", ")
     }
 
     /// Explains a Pod of the Namespace `db`, once the tracker is idle.
     async fn why(&mut self, name: &str) -> String {
-        self.told().await;
+        self.pod_updates().await;
         self.view.explain_pod("db", name).await.expect("Pods are listed").expect("it is there").why
     }
 }
 
-fn findings(api: &Api) -> Arc<Findings> {
-    Arc::new(Findings::new(Arc::new(Objects::new(api.client())), Arc::default()))
+fn findings(api: &Api) -> Arc<GatewayStatus> {
+    Arc::new(GatewayStatus::new(Arc::new(Objects::new(api.client())), Arc::default()))
 }
 
 fn pod(uid: &str, addresses: &[&str]) -> Value {
@@ -129,17 +129,17 @@ async fn each_subscription_and_each_session_begins_with_a_snapshot() {
     }
     assert_eq!(fixture.next().await, None);
     fixture.send(WatchEvent::Listed(Kind::Pod));
-    assert_eq!(fixture.told().await, "whole, 10.0.0.2 hash unselected");
+    assert_eq!(fixture.pod_updates().await, "whole, 10.0.0.2 hash unselected");
     let former = std::mem::replace(&mut fixture.updates, fixture.view.subscribe());
     assert!(former.is_closed());
-    assert_eq!(fixture.told().await, "whole, 10.0.0.2 hash unselected");
+    assert_eq!(fixture.pod_updates().await, "whole, 10.0.0.2 hash unselected");
     // The session ends, and its tracker still runs.
     fixture.source = None;
     fixture.show::<Pods>(pod("d", &["10.0.0.5"]));
     assert_eq!(fixture.next().await, None);
     fixture.begin_session();
     fixture.send(WatchEvent::Listed(Kind::Pod));
-    assert_eq!(fixture.told().await, "whole");
+    assert_eq!(fixture.pod_updates().await, "whole");
 }
 
 #[tokio::test(start_paused = true)]
@@ -147,7 +147,7 @@ async fn a_pod_is_selected_by_the_live_or_the_accepted_egress() {
     let mut fixture = Fixture::new();
     fixture.show::<Pods>(pod("a", &["10.0.0.2"]));
     fixture.send(WatchEvent::Listed(Kind::Pod));
-    assert_eq!(fixture.told().await, "whole, 10.0.0.2 a unselected");
+    assert_eq!(fixture.pod_updates().await, "whole, 10.0.0.2 a unselected");
     let (web, team) = (json!({"matchLabels": {"app": "web"}}), json!({"matchLabels": {"team": "a"}}));
     for (applied_to, expected) in [
         (json!({"podSelector": web}), "out"),
@@ -158,15 +158,15 @@ async fn a_pod_is_selected_by_the_live_or_the_accepted_egress() {
         (json!({"podSelector": {"matchExpressions": [{"key": "app", "operator": "Is"}]}}), "unselected"),
     ] {
         fixture.show::<Egresses>(egress(&applied_to));
-        assert_eq!(fixture.told().await, format!("10.0.0.2 a {expected}"), "{applied_to}");
+        assert_eq!(fixture.pod_updates().await, format!("10.0.0.2 a {expected}"), "{applied_to}");
     }
     fixture.ledger.apply(fixture.show::<Egresses>(egress(&json!({"podSelector": {}}))));
-    assert_eq!(fixture.told().await, "10.0.0.2 a out");
+    assert_eq!(fixture.pod_updates().await, "10.0.0.2 a out");
     assert_eq!(fixture.ledger.read(|ledger| bandwidth(ledger, "out")), Some((8_000_000, 1_024)));
     fixture.send(WatchEvent::Gone { key: Key::cluster(Kind::Egress, "out".into()), uid: "egress-1".into() });
     assert_eq!(fixture.next().await, None);
     fixture.ledger.apply(vec![Action::DeleteEgress(DeleteEgress { name: "out".into(), uid: "egress-1".into() })]);
-    assert_eq!(fixture.told().await, "10.0.0.2 a unselected");
+    assert_eq!(fixture.pod_updates().await, "10.0.0.2 a unselected");
 }
 
 #[tokio::test(start_paused = true)]
@@ -182,16 +182,16 @@ async fn an_attached_address_is_published_from_its_pods_first_event_until_detach
     fixture.ledger.attach("a", "a", "eth0");
     fixture.show::<Pods>(pod("b", &[]));
     fixture.send(WatchEvent::Listed(Kind::Pod));
-    assert_eq!(fixture.told().await, "whole, n awaits true");
+    assert_eq!(fixture.pod_updates().await, "whole, n awaits true");
     fixture.show::<Pods>(pod("a", &[]));
-    assert_eq!(fixture.told().await, "10.0.0.2 a out");
+    assert_eq!(fixture.pod_updates().await, "10.0.0.2 a out");
     fixture.ledger.attach("b", "b", "eth0");
-    assert_eq!(fixture.told().await, "10.0.0.3 b out, n awaits false");
+    assert_eq!(fixture.pod_updates().await, "10.0.0.3 b out, n awaits false");
     fixture.send(WatchEvent::Gone { key: Key::pod(&"db".into(), &"a".into()), uid: "a".into() });
     assert_eq!(fixture.next().await, None);
     let id = AttachmentId { node: "n".into(), container: "a".into(), interface: "eth0".into() };
     fixture.ledger.apply(vec![Action::Detach(Detach { id, boot: "boot".into() })]);
-    assert_eq!(fixture.told().await, "10.0.0.2 ended");
+    assert_eq!(fixture.pod_updates().await, "10.0.0.2 ended");
 
     // The next leader finds the attachment of `b`, but not its Pod.
     fixture.begin_session();
@@ -199,7 +199,7 @@ async fn an_attached_address_is_published_from_its_pods_first_event_until_detach
     let orphan = PodAddress { node: "n".into(), uid: "b".into(), is_orphan: true, ..PodAddress::default() };
     assert_eq!(fixture.next().await.map(|it| it.pods), Some(vec![([10, 0, 0, 3].into(), Some(orphan))]));
     fixture.show::<Pods>(pod("c", &["10.0.0.3"]));
-    assert_eq!(fixture.told().await, "10.0.0.3 c out", "the attachment may be that of a backup");
+    assert_eq!(fixture.pod_updates().await, "10.0.0.3 c out", "the attachment may be that of a backup");
 }
 
 #[tokio::test(start_paused = true)]
@@ -207,13 +207,13 @@ async fn a_node_awaits_a_selected_pod_whose_sandbox_has_died() {
     let mut fixture = Fixture::new();
     fixture.show::<Egresses>(egress(&json!({"podSelector": {}})));
     fixture.send(WatchEvent::Listed(Kind::Pod));
-    assert_eq!(fixture.told().await, "whole");
+    assert_eq!(fixture.pod_updates().await, "whole");
     for (status, expected) in [("True", "10.0.0.2 a out"), ("False", "n awaits true"), ("True", "n awaits false")] {
         let mut pod = pod("a", &["10.0.0.2"]);
         pod["status"]["conditions"] =
             json!([{"type": "Ready", "status": "False"}, {"type": "PodReadyToStartContainers", "status": status}]);
         fixture.show::<Pods>(pod);
-        assert_eq!(fixture.told().await, expected);
+        assert_eq!(fixture.pod_updates().await, expected);
     }
 }
 
@@ -260,12 +260,12 @@ async fn a_node_awaits_a_selected_pod_until_it_has_an_address_or_ends() {
     deleted["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z".into();
     failed["status"]["phase"] = "Failed".into();
     fixture.show::<Pods>(unscheduled);
-    assert_eq!(fixture.told().await, "whole");
+    assert_eq!(fixture.pod_updates().await, "whole");
     for (end, expected) in [(deleted, ""), (failed, ""), (pod("a", &["10.0.0.2"]), "10.0.0.2 a out, ")] {
         fixture.show::<Pods>(pod("a", &[]));
-        assert_eq!(fixture.told().await, "n awaits true");
+        assert_eq!(fixture.pod_updates().await, "n awaits true");
         fixture.show::<Pods>(end);
-        assert_eq!(fixture.told().await, format!("{expected}n awaits false"));
+        assert_eq!(fixture.pod_updates().await, format!("{expected}n awaits false"));
     }
 }
 
@@ -273,7 +273,7 @@ async fn a_node_awaits_a_selected_pod_until_it_has_an_address_or_ends() {
 async fn the_static_node_of_an_egress_is_sent_even_if_it_is_invalid() {
     let mut fixture = Fixture::new();
     fixture.send(WatchEvent::Listed(Kind::Pod));
-    assert_eq!(fixture.told().await, "whole");
+    assert_eq!(fixture.pod_updates().await, "whole");
     for value in ["n", "Not a name"] {
         let mut out = egress(&json!({}));
         out["metadata"]["annotations"] = json!({"holdfast.dev/static-node": value});
@@ -305,12 +305,12 @@ async fn a_host_network_pod_runs_until_its_deletion_or_the_end_of_the_session() 
     // A graceful Node shutdown fails Pods, and does not delete them.
     c["status"]["phase"] = "Failed".into();
     fixture.show::<Pods>(c.clone());
-    fixture.told().await;
+    fixture.pod_updates().await;
     assert_eq!(running(&fixture), [false, false, true, false]);
     assert_eq!(fixture.view.explain_pod("db", "c").await, Ok(None));
     fixture.source = None;
     fixture.show::<Pods>(c);
-    fixture.told().await;
+    fixture.pod_updates().await;
     assert_eq!(running(&fixture), [false; 4]);
 }
 
@@ -321,18 +321,18 @@ async fn queries_count_pods_at_once_and_the_status_with_a_rate_limit() {
     let counts =
         |fixture: &Fixture| (fixture.view.selected_pods().get("out").copied(), fixture.findings.selected(&out));
     fixture.show::<Egresses>(egress(&json!({"podSelector": {}})));
-    fixture.told().await;
+    fixture.pod_updates().await;
     assert_eq!(counts(&fixture), (None, None));
     fixture.send(WatchEvent::Listed(Kind::Pod));
-    fixture.told().await;
+    fixture.pod_updates().await;
     assert_eq!(counts(&fixture), (Some(0), Some(0)));
     fixture.show::<Pods>(pod("a", &[]));
-    fixture.told().await;
+    fixture.pod_updates().await;
     assert_eq!(counts(&fixture), (Some(1), Some(0)));
     tokio::time::sleep(Duration::from_secs(4)).await;
     assert_eq!(counts(&fixture), (Some(1), Some(1)));
     fixture.show::<Egresses>(egress(&json!({})));
-    fixture.told().await;
+    fixture.pod_updates().await;
     assert_eq!(counts(&fixture).0, Some(0), "without a selector it selects nobody");
     fixture.source = None;
     assert!(fixture.view.selected_pods().is_empty());

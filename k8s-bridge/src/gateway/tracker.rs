@@ -21,9 +21,9 @@ use tokio::time::{Instant, sleep_until};
 
 use super::cluster::ClusterParts;
 use super::count_rate_limit::CountRateLimit;
-use super::egress_status::Findings;
+use super::egress_status::GatewayStatus;
 use super::pod_queries::ExplainRequest;
-use super::service_cidrs::service_cidrs;
+use super::service_cidrs::poll_service_cidrs;
 use super::view::{GatewayView, Source, Update};
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
@@ -39,12 +39,12 @@ pub struct Tracker<L> {
     ledger: TermLedger<L>,
     view: Arc<GatewayView>,
     source: u64,
-    findings: Arc<Findings>,
+    findings: Arc<GatewayStatus>,
     selection: Selection,
     cluster: ClusterParts,
     /// The rule of each Egress as the API server has it, accepted by the ledger or not, and whether all of its
     /// annotations are valid.
-    written: HashMap<Name, (Rule, bool)>,
+    live_rules: HashMap<Name, (Rule, bool)>,
     /// The Egresses that the API server has without a valid selector.
     selectorless: BTreeSet<Name>,
     /// The Node of each non-terminated hostNetwork Pod.
@@ -58,7 +58,7 @@ pub struct Tracker<L> {
 
 impl<L: Ledger> Tracker<L> {
     /// Creates a tracker that sends updates until `source` is dropped.
-    pub fn new(ledger: TermLedger<L>, source: &Source, findings: Arc<Findings>) -> Tracker<L> {
+    pub fn new(ledger: TermLedger<L>, source: &Source, findings: Arc<GatewayStatus>) -> Tracker<L> {
         Tracker {
             ledger,
             view: source.view.clone(),
@@ -66,7 +66,7 @@ impl<L: Ledger> Tracker<L> {
             findings,
             selection: Selection::default(),
             cluster: ClusterParts::default(),
-            written: HashMap::new(),
+            live_rules: HashMap::new(),
             selectorless: BTreeSet::new(),
             host_pods: HashMap::new(),
             rate_limit: CountRateLimit::default(),
@@ -76,16 +76,16 @@ impl<L: Ledger> Tracker<L> {
     }
 
     /// Returns a channel with the Node watch events, so that Nodes are watched only once.
-    pub fn share_nodes(&mut self) -> mpsc::UnboundedReceiver<WatchEvent> {
+    pub fn subscribe_to_nodes(&mut self) -> mpsc::UnboundedReceiver<WatchEvent> {
         let (sender, receiver) = mpsc::unbounded_channel();
         self.node_events = Some(sender);
         receiver
     }
 
     /// Runs until the future is dropped or the informers end.
-    pub async fn run(mut self, client: Client, mut sightings: mpsc::UnboundedReceiver<WatchEvent>) {
+    pub async fn run(mut self, client: Client, mut watch_events: mpsc::UnboundedReceiver<WatchEvent>) {
         let (mut revision, mut subscribed) = (self.ledger.revision(), self.view.subscribed());
-        let mut services = service_cidrs(client).boxed();
+        let mut services = poll_service_cidrs(client).boxed();
         // Without waiting for the first attempt, each new leader would briefly withdraw the Service CIDRs.
         let (mut services_were_tried, mut has_sent) = (false, false);
         let (explainer, mut requests) = mpsc::channel(REQUESTS_MAX);
@@ -93,9 +93,9 @@ impl<L: Ledger> Tracker<L> {
         let mut after = began;
         loop {
             let mut batch = Vec::new();
-            let counts_at = self.rate_limit.next();
+            let counts_at = self.rate_limit.next_deadline();
             tokio::select! {
-                received = sightings.recv_many(&mut batch, BATCH) => if received == 0 {
+                received = watch_events.recv_many(&mut batch, BATCH) => if received == 0 {
                     return;
                 },
                 Some(networks) = services.next() => {
@@ -104,7 +104,7 @@ impl<L: Ledger> Tracker<L> {
                         self.cluster.put_services(networks);
                     }
                 }
-                Some(request) = requests.recv() => self.explain(request),
+                Some(request) = requests.recv() => self.handle_explain_request(request),
                 () = sleep_until(counts_at.unwrap_or_else(Instant::now)), if counts_at.is_some() => {}
                 Ok(()) = revision.changed() => {}
                 Ok(()) = subscribed.changed() => {}
@@ -115,8 +115,8 @@ impl<L: Ledger> Tracker<L> {
                 (ledger.tables().clock().revision, ledger.tables().adoption().is_some_and(|row| !row.complete))
             });
             after = self.read_changes(after, now).await;
-            for sighting in batch {
-                self.note(sighting);
+            for watch_event in batch {
+                self.handle_watch_event(watch_event);
                 consume_budget().await;
             }
             // Until its import ends, a restored ledger has the selectors of its backup.
@@ -124,8 +124,8 @@ impl<L: Ledger> Tracker<L> {
                 if !std::mem::replace(&mut has_sent, true) {
                     self.find_orphans(began);
                 }
-                self.share(&explainer);
-                self.send();
+                self.publish_pod_counts(&explainer);
+                self.send_update();
             }
         }
     }
@@ -142,9 +142,9 @@ impl<L: Ledger> Tracker<L> {
     }
 
     /// Publishes the counts of selected Pods: to queries at once, and to the status of Egresses with a rate limit.
-    fn share(&mut self, explainer: &mpsc::Sender<ExplainRequest>) {
+    fn publish_pod_counts(&mut self, explainer: &mpsc::Sender<ExplainRequest>) {
         let counts = self.selection.take_selected();
-        self.view.share(self.source, |queries| {
+        self.view.update_queries(self.source, |queries| {
             queries.explainer.get_or_insert_with(|| explainer.clone());
             for (egress, count) in &counts {
                 match count.or_else(|| self.selectorless.contains(egress).then_some(0)) {
@@ -154,25 +154,25 @@ impl<L: Ledger> Tracker<L> {
             }
         });
         let counts = counts.into_iter().map(|(egress, count)| (egress, count.unwrap_or_default()));
-        self.findings.put_selected(self.rate_limit.pass(counts, Instant::now()));
+        self.findings.update_pod_counts(self.rate_limit.admit(counts, Instant::now()));
     }
 
-    fn explain(&self, ExplainRequest { namespace, name, reply }: ExplainRequest) {
-        let on_host = self.host_pods.get(&Key::pod(&namespace, &name)).cloned().map(PodSelection::of_host_network);
+    fn handle_explain_request(&self, ExplainRequest { namespace, name, reply }: ExplainRequest) {
+        let on_host = self.host_pods.get(&Key::pod(&namespace, &name)).cloned().map(PodSelection::for_host_network);
         // The caller may have given up.
         let _ = reply.send(on_host.or_else(|| self.selection.explain(&namespace, &name, &self.selectorless)));
     }
 
-    fn send(&mut self) {
+    fn send_update(&mut self) {
         let (pods, awaited) = (self.selection.take_changes(), self.selection.take_awaited());
         let change = Update { whole: false, pods, cluster: self.cluster.take_change(), awaited };
         let whole = || Update {
             whole: true,
             pods: self.selection.whole(),
-            cluster: Some(self.cluster.whole()),
+            cluster: Some(self.cluster.snapshot()),
             awaited: self.selection.whole_awaited(),
         };
-        self.view.send(self.source, change, whole);
+        self.view.send_update(self.source, change, whole);
         if let Some(overlaps) = self.selection.take_overlaps() {
             self.findings.put_overlaps(overlaps);
         }
@@ -180,7 +180,7 @@ impl<L: Ledger> Tracker<L> {
 
     /// Reads all Egresses and attachments. Returns the revision after which changes have to be followed.
     async fn read_ledger(&mut self) -> Revision {
-        let (mut egresses, mut addresses) = self.selection.known();
+        let (mut egresses, mut addresses) = self.selection.known_egresses_and_addresses();
         let revision = self.ledger.read(|ledger| {
             let tables = ledger.tables();
             egresses.extend(tables.egresses().keys().cloned());
@@ -234,27 +234,27 @@ impl<L: Ledger> Tracker<L> {
             tables.egresses().get(name).map(|row| (row.created.clone(), tables.egress_rest(name)))
         });
         let row = row.map(|(created, rest)| (created, OpaqueFields::from_text(&rest)));
-        let written = self.written.get(name).cloned().map(|(written, is_readable)| match &row {
+        let written = self.live_rules.get(name).cloned().map(|(written, is_readable)| match &row {
             // Without this, a mistake in the destinations would send all traffic from the accepted IPs.
             Some((_, accepted)) if !is_readable => Rule { steering: accepted.steering.clone().into(), ..written },
             _ => written,
         });
-        let recorded = row.and_then(|(created, fields)| rule(created, &fields.applied_to, fields.steering));
+        let recorded = row.and_then(|(created, fields)| build_rule(created, &fields.applied_to, fields.steering));
         let written = written.filter(|written| recorded.as_ref() != Some(written));
         let accepted = recorded.map(|recorded| Rule { is_accepted: true, ..recorded });
         self.selection.put_egress(name, accepted.into_iter().chain(written).collect());
     }
 
-    fn note(&mut self, sighting: WatchEvent) {
-        if let Some(events) = self.node_events.as_ref().filter(|_| sighting.is_about(Kind::Node)) {
-            drop(events.send(sighting.clone()));
+    fn handle_watch_event(&mut self, watch_event: WatchEvent) {
+        if let Some(events) = self.node_events.as_ref().filter(|_| watch_event.has_kind(Kind::Node)) {
+            drop(events.send(watch_event.clone()));
         }
-        match sighting {
+        match watch_event {
             WatchEvent::Version { live, labels } => match &live.object {
                 Ok(Object::Namespace(it)) => self.selection.put_namespace(it.metadata.name.clone(), labels),
                 Ok(Object::Node(node)) => self.cluster.put_node(node),
-                Ok(Object::Pod(pod)) => self.note_pod(&live.uid, pod, labels),
-                Ok(Object::Egress(egress)) => self.note_egress(&egress.metadata.name, Some(egress)),
+                Ok(Object::Pod(pod)) => self.handle_pod(&live.uid, pod, labels),
+                Ok(Object::Egress(egress)) => self.handle_egress(&egress.metadata.name, Some(egress)),
                 _ => {}
             },
             WatchEvent::Gone { key, uid } => match key.kind {
@@ -262,21 +262,21 @@ impl<L: Ledger> Tracker<L> {
                 Kind::Node => self.cluster.delete_node(&key.name),
                 Kind::Pod => {
                     self.selection.delete_pod(&uid);
-                    self.note_host_pod(key, &uid, None);
+                    self.handle_host_network_pod(key, &uid, None);
                 }
-                Kind::Egress => self.note_egress(&key.name, None),
+                Kind::Egress => self.handle_egress(&key.name, None),
                 Kind::IpPool | Kind::ExternalIpPool | Kind::StatefulSet | Kind::Network => {}
             },
             WatchEvent::Listed(kind) => drop(self.unlisted.remove(&kind)),
         }
     }
 
-    fn note_egress(&mut self, name: &Name, egress: Option<&Egress>) {
+    fn handle_egress(&mut self, name: &Name, egress: Option<&Egress>) {
         self.cluster.put_static_node(name, egress.and_then(|it| it.metadata.annotations.get(annotations::STATIC_NODE)));
         let written = egress.and_then(|egress| {
             let created = CreationKey { seconds: created_at(&egress.metadata), revision: 0, name: name.clone() };
-            let (steering, is_readable) = translate::readable_steering(egress);
-            Some((rule(created, &egress.spec.applied_to, steering)?, is_readable))
+            let (steering, is_readable) = translate::parse_steering_leniently(egress);
+            Some((build_rule(created, &egress.spec.applied_to, steering)?, is_readable))
         });
         if egress.is_some() && written.is_none() {
             self.selectorless.insert(name.clone());
@@ -284,19 +284,19 @@ impl<L: Ledger> Tracker<L> {
             self.selectorless.remove(name);
         }
         match written {
-            Some(written) => self.written.insert(name.clone(), written),
-            None => self.written.remove(name),
+            Some(written) => self.live_rules.insert(name.clone(), written),
+            None => self.live_rules.remove(name),
         };
         self.read_egress(name);
     }
 
     /// Handles an update of a hostNetwork Pod, or the deletion of any Pod.
-    fn note_host_pod(&mut self, key: Key, uid: &Name, pod: Option<&Pod>) {
+    fn handle_host_network_pod(&mut self, key: Key, uid: &Name, pod: Option<&Pod>) {
         match pod.filter(|pod| !translate::pod_is_gone(pod)).and_then(|pod| pod.spec.node_name.clone()) {
             Some(node) => self.host_pods.insert(key, node),
             None => self.host_pods.remove(&key),
         };
-        self.view.share(self.source, |queries| {
+        self.view.update_queries(self.source, |queries| {
             if pod.is_some_and(|pod| pod.metadata.deletion_timestamp.is_none()) {
                 queries.on_host.insert(uid.clone());
             } else {
@@ -305,9 +305,13 @@ impl<L: Ledger> Tracker<L> {
         });
     }
 
-    fn note_pod(&mut self, uid: &Name, pod: &Pod, labels: Labels) {
+    fn handle_pod(&mut self, uid: &Name, pod: &Pod, labels: Labels) {
         if pod.spec.host_network {
-            return self.note_host_pod(Key::pod(&pod.metadata.namespace(), &pod.metadata.name), uid, Some(pod));
+            return self.handle_host_network_pod(
+                Key::pod(&pod.metadata.namespace(), &pod.metadata.name),
+                uid,
+                Some(pod),
+            );
         }
         let Some(node) = pod.spec.node_name.clone() else { return };
         let running = RunningPod {
@@ -332,7 +336,7 @@ fn created_at(metadata: &ObjectMeta) -> i64 {
 }
 
 /// Builds a rule that is not accepted yet. `None` if the Egress selects nothing.
-fn rule(created: CreationKey, applied_to: &AppliedTo, steering: Steering) -> Option<Rule> {
+fn build_rule(created: CreationKey, applied_to: &AppliedTo, steering: Steering) -> Option<Rule> {
     let (namespaces, pods) = translate::egress_selectors(&created.name, applied_to)?;
     Some(Rule { created, is_accepted: false, namespaces, pods, steering: steering.into() })
 }

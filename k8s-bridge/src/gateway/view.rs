@@ -61,7 +61,7 @@ struct Subscription {
     /// The number of the only [`Source`] that may send.
     source: u64,
     /// Whether this subscriber has received a snapshot from that source.
-    has_whole: bool,
+    has_snapshot: bool,
     /// The source's query state, kept with or without a subscriber.
     queries: PodQueries,
     /// The source's BGP configuration for each Node, and the Nodes for which it has changed.
@@ -78,7 +78,7 @@ impl GatewayView {
         let (sender, receiver) = mpsc::unbounded_channel();
         let mut subscription = self.subscription.lock();
         subscription.updates = Some(sender);
-        subscription.has_whole = false;
+        subscription.has_snapshot = false;
         self.subscribed.send_replace(());
         receiver
     }
@@ -169,7 +169,7 @@ impl GatewayView {
     }
 
     /// Updates the query state, unless the source has ended.
-    pub(super) fn share(&self, source: u64, change: impl FnOnce(&mut PodQueries)) {
+    pub(super) fn update_queries(&self, source: u64, change: impl FnOnce(&mut PodQueries)) {
         let mut subscription = self.subscription.lock();
         if subscription.source == source {
             change(&mut subscription.queries);
@@ -187,15 +187,15 @@ impl GatewayView {
     }
 
     /// Sends a delta, or a snapshot if the subscriber has not had one from this source.
-    pub(super) fn send(&self, source: u64, change: Update, whole: impl FnOnce() -> Update) {
+    pub(super) fn send_update(&self, source: u64, change: Update, whole: impl FnOnce() -> Update) {
         let mut subscription = self.subscription.lock();
         let Some(updates) = subscription.updates.as_ref().filter(|_| subscription.source == source) else { return };
-        let update = if subscription.has_whole { change } else { whole() };
+        let update = if subscription.has_snapshot { change } else { whole() };
         let has_news = update.cluster.is_some() || !update.pods.is_empty() || !update.awaited.is_empty();
         if has_news && updates.send(update).is_err() {
             subscription.updates = None;
         }
-        subscription.has_whole = true;
+        subscription.has_snapshot = true;
     }
 }
 
@@ -222,6 +222,6 @@ impl Drop for Source {
         subscription.queries = PodQueries::default();
         subscription.speakers.clear();
         subscription.exclusion_reasons.clear();
-        subscription.has_whole = false;
+        subscription.has_snapshot = false;
     }
 }

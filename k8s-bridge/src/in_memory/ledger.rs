@@ -47,7 +47,7 @@ impl InMemory {
     }
 
     /// Makes the replica lead in this term, or follow.
-    pub fn lead(&self, term: Option<u64>) {
+    pub fn set_leader_term(&self, term: Option<u64>) {
         self.0.leads.send_replace(term);
     }
 
@@ -55,7 +55,7 @@ impl InMemory {
     pub fn apply(&self, actions: Vec<Action>) {
         let commands =
             actions.into_iter().map(|action| Command { source: Source::Kubernetes, only_in_term: None, action });
-        for outcome in self.enter(commands.collect()) {
+        for outcome in self.apply_entry(commands.collect()) {
             outcome.expect("is accepted");
         }
     }
@@ -96,7 +96,7 @@ impl InMemory {
         self.0.entries.load(Ordering::Relaxed)
     }
 
-    fn enter(&self, commands: Vec<Command>) -> Outcomes {
+    fn apply_entry(&self, commands: Vec<Command>) -> Outcomes {
         self.0.entries.fetch_add(1, Ordering::Relaxed);
         let mut rows = self.0.rows.write();
         let index = rows.tables().clock().revision + 100;
@@ -121,7 +121,7 @@ impl Ledger for InMemory {
     }
 
     async fn propose(&self, commands: Vec<Command>) -> Result<Outcomes, Unproposed> {
-        Ok(self.enter(commands))
+        Ok(self.apply_entry(commands))
     }
 
     fn read<T>(&self, read: impl FnOnce(&Rows) -> T) -> T {

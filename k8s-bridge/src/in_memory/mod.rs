@@ -4,4 +4,4 @@ mod ledger;
 mod objects;
 
 pub use ledger::InMemory;
-pub use objects::keep;
+pub use objects::to_cached;

@@ -23,15 +23,15 @@ pub struct Deposed;
 pub struct TermLedger<L> {
     ledger: L,
     term: u64,
-    begun_at: Revision,
+    start_revision: Revision,
     cluster: Arc<str>,
 }
 
 impl<L: Ledger> TermLedger<L> {
     /// `cluster` is the Raft cluster's ID.
     pub fn new(ledger: L, term: u64, cluster: &str) -> TermLedger<L> {
-        let begun_at = ledger.read(|ledger| ledger.tables().clock().revision);
-        TermLedger { ledger, term, begun_at, cluster: cluster.into() }
+        let start_revision = ledger.read(|ledger| ledger.tables().clock().revision);
+        TermLedger { ledger, term, start_revision, cluster: cluster.into() }
     }
 
     pub fn term(&self) -> u64 {
@@ -39,15 +39,15 @@ impl<L: Ledger> TermLedger<L> {
     }
 
     /// The revision at which the leader session began.
-    pub fn begun_at(&self) -> Revision {
-        self.begun_at
+    pub fn start_revision(&self) -> Revision {
+        self.start_revision
     }
 
     pub fn cluster(&self) -> &str {
         &self.cluster
     }
 
-    fn command(&self, action: Action) -> Command {
+    fn build_command(&self, action: Action) -> Command {
         Command { source: Source::Kubernetes, only_in_term: Some(self.term), action }
     }
 
@@ -56,19 +56,19 @@ impl<L: Ledger> TermLedger<L> {
     /// A preview can take milliseconds, and thousands may run in a row. It yields after each one, or network tasks
     /// could starve for seconds.
     pub async fn preview(&self, action: &Action) -> Result<Vec<Change>, Rejection> {
-        let preview = self.ledger.preview(&self.command(action.clone()));
+        let preview = self.ledger.preview(&self.build_command(action.clone()));
         tokio::task::yield_now().await;
         preview
     }
 
     /// Whether the action would change nothing.
-    pub async fn has(&self, action: &Action) -> bool {
+    pub async fn is_applied(&self, action: &Action) -> bool {
         self.preview(action).await.is_ok_and(|changes| changes.is_empty())
     }
 
     /// Proposes actions as one entry. The outcomes are in the order of the actions.
     pub async fn propose(&self, actions: Vec<Action>) -> Result<Outcomes, Unproposed> {
-        let commands = actions.into_iter().map(|action| self.command(action)).collect();
+        let commands = actions.into_iter().map(|action| self.build_command(action)).collect();
         let outcomes = self.ledger.propose(commands).await?;
         // All commands name the same term, so the entry refuses all of them or none.
         let is_stale = |outcome: &Result<_, Rejection>| matches!(outcome, Err(Rejection::StaleTerm { .. }));
@@ -80,7 +80,7 @@ impl<L: Ledger> TermLedger<L> {
     }
 
     /// The UID under which the ledger records an object, if Kubernetes declared it.
-    pub fn recorded(&self, object: &ObjectId) -> Option<Name> {
+    pub fn recorded_uid(&self, object: &ObjectId) -> Option<Name> {
         let recorded = self.read(|ledger| ledger.recorded(object));
         recorded.filter(|(source, _)| *source == Source::Kubernetes).map(|(_, uid)| uid)
     }
@@ -97,7 +97,7 @@ impl<L: Ledger> TermLedger<L> {
         self.ledger.trace(index)
     }
 
-    pub fn held_before(&self, address: IpAddr) -> Option<Holder> {
+    pub fn previous_holder(&self, address: IpAddr) -> Option<Holder> {
         self.ledger.held_before(address)
     }
 }

@@ -17,7 +17,7 @@ use crate::ledger::term_ledger::TermLedger;
 /// A reason depends on many rows: a waiting pool names the pool that blocks it, and an unassigned Egress counts the
 /// Nodes that cannot host it.
 #[derive(Debug, Default, PartialEq)]
-pub struct Reasons {
+pub struct StaleReasons {
     /// Pools that wait.
     pools: bool,
     /// All pools, because their totals exclude withheld addresses.
@@ -28,12 +28,12 @@ pub struct Reasons {
     nodes: BTreeSet<Name>,
 }
 
-impl Reasons {
+impl StaleReasons {
     pub fn is_empty(&self) -> bool {
-        *self == Reasons::default()
+        *self == StaleReasons::default()
     }
 
-    pub fn add(&mut self, other: Reasons) {
+    pub fn merge(&mut self, other: StaleReasons) {
         self.pools |= other.pools;
         self.totals |= other.totals;
         self.egresses |= other.egresses;
@@ -101,14 +101,14 @@ pub struct Affected {
     attached: BTreeSet<Key>,
     /// StatefulSets whose Reservations are stale.
     pub reservations: BTreeSet<StatefulSetId>,
-    pub reasons: Reasons,
+    pub reasons: StaleReasons,
 }
 
 impl Affected {
-    pub fn by(changes: &[Change]) -> Affected {
+    pub fn from_changes(changes: &[Change]) -> Affected {
         let mut affected = Affected::default();
         for change in changes {
-            affected.add(&change.event);
+            affected.add_event(&change.event);
         }
         affected
     }
@@ -135,7 +135,7 @@ impl Affected {
 
     /// The Pods that need another reconcile. One that was bound before its ordinal got an address may run without it.
     /// One that got an address for an interface may have ended before that, and no watch shows its end again.
-    pub fn pods<L: Ledger>(&self, ledger: &TermLedger<L>) -> Vec<Key> {
+    pub fn pods_to_reconcile<L: Ledger>(&self, ledger: &TermLedger<L>) -> Vec<Key> {
         let attached = self.attached.iter().cloned();
         if self.granted.is_empty() {
             return attached.collect();
@@ -148,19 +148,19 @@ impl Affected {
         })
     }
 
-    fn pool(&mut self, pool: &PoolId) {
+    fn add_pool(&mut self, pool: &PoolId) {
         self.keys.insert(Key::pool(pool));
         self.reasons.pools = true;
         self.reasons.egresses |= pool.kind == PoolKind::ExternalIpPool;
     }
 
-    fn egress(&mut self, name: &Name) {
+    fn add_egress(&mut self, name: &Name) {
         self.keys.insert(Key::cluster(Kind::Egress, name.clone()));
     }
 
-    fn holder(&mut self, holder: &Holder) {
+    fn add_holder(&mut self, holder: &Holder) {
         match holder {
-            Holder::Egress { name } => self.egress(name),
+            Holder::Egress { name } => self.add_egress(name),
             Holder::Ordinal { id, ordinal, .. } => {
                 // Its Pod may begin or cease to use an address of another pool: R7.8.
                 self.ordinals.insert((id.clone(), *ordinal));
@@ -170,7 +170,7 @@ impl Affected {
         }
     }
 
-    fn got_address(&mut self, holder: &Holder) {
+    fn add_grantee(&mut self, holder: &Holder) {
         if let Holder::Ordinal { id, ordinal, .. } = holder {
             self.granted.insert((id.clone(), *ordinal));
         } else if let Some(pod) = attached_pod(holder) {
@@ -178,10 +178,10 @@ impl Affected {
         }
     }
 
-    fn object(&mut self, object: &ObjectId) {
+    fn add_object(&mut self, object: &ObjectId) {
         match object {
-            ObjectId::Pool(pool) => self.pool(pool),
-            ObjectId::Egress(name) => self.egress(name),
+            ObjectId::Pool(pool) => self.add_pool(pool),
+            ObjectId::Egress(name) => self.add_egress(name),
             ObjectId::Node(name) => {
                 self.reasons.egresses = true;
                 self.reasons.nodes.insert(name.clone());
@@ -191,27 +191,27 @@ impl Affected {
         }
     }
 
-    fn add(&mut self, event: &Event) {
+    fn add_event(&mut self, event: &Event) {
         self.reasons.totals |=
             matches!(event, Event::Put(ObjectId::Node(_)) | Event::Deleted(ObjectId::Node(_)) | Event::Rules { .. });
         match event {
             Event::Put(object) | Event::Deleted(object) | Event::Waits { object, .. } | Event::Met { object, .. } => {
-                self.object(object);
+                self.add_object(object);
             }
             Event::Granted { pool, holder, .. } => {
-                self.pool(pool);
-                self.holder(holder);
-                self.got_address(holder);
+                self.add_pool(pool);
+                self.add_holder(holder);
+                self.add_grantee(holder);
             }
             Event::Released { pool, holder, .. } => {
-                self.pool(pool);
-                self.holder(holder);
+                self.add_pool(pool);
+                self.add_holder(holder);
             }
             Event::Transferred { pool, from, to, .. } => {
-                self.pool(pool);
-                self.holder(from);
-                self.holder(to);
-                self.got_address(to);
+                self.add_pool(pool);
+                self.add_holder(from);
+                self.add_holder(to);
+                self.add_grantee(to);
             }
             Event::Bound { id, ordinal, .. }
             | Event::Unbound { id, ordinal, .. }
@@ -221,17 +221,17 @@ impl Affected {
                 self.reservations.insert(id.clone());
             }
             Event::Placed { egress, .. } | Event::Unplaced { egress, .. } => {
-                self.egress(egress);
+                self.add_egress(egress);
                 self.reasons.egresses = true;
             }
-            Event::Pinned { egress, .. } => self.egress(egress),
+            Event::Pinned { egress, .. } => self.add_egress(egress),
             Event::Drained { .. } | Event::Excluded { .. } | Event::Settings | Event::Liveness(_) => {
                 self.reasons.egresses = true;
             }
             Event::SessionBegun { node, .. } | Event::SessionChanged { node, .. } | Event::SessionEnded { node } => {
-                self.object(&ObjectId::Node(node.clone()));
+                self.add_object(&ObjectId::Node(node.clone()));
             }
-            Event::Retired { pool, .. } => self.pool(pool),
+            Event::Retired { pool, .. } => self.add_pool(pool),
             Event::Cooled { address } | Event::PodsEnded { address, .. } | Event::Declined { address, .. } => {
                 self.reopened.insert(*address);
             }
@@ -261,7 +261,7 @@ mod tests {
 
     fn of(event: Event) -> (Vec<String>, usize, bool) {
         let change = Change { revision: 1, index: 1, at: 0, cause: Cause::Deadline, event };
-        let Affected { keys, ordinals, reasons, .. } = Affected::by(&[change]);
+        let Affected { keys, ordinals, reasons, .. } = Affected::from_changes(&[change]);
         (keys.iter().map(ToString::to_string).collect(), ordinals.len(), reasons.egresses)
     }
 
@@ -333,7 +333,7 @@ mod tests {
             (Event::Cooled { address }, false),
         ] {
             let change = Change { revision: 1, index: 1, at: 0, cause: Cause::Deadline, event };
-            let affected = Affected::by(std::slice::from_ref(&change)).reservations;
+            let affected = Affected::from_changes(std::slice::from_ref(&change)).reservations;
             assert_eq!(affected.contains(&id), is_shown, "{change:?}");
         }
     }

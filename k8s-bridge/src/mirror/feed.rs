@@ -10,7 +10,7 @@ use holdfast_statemachine::{self as statemachine, Change, Name, Revision};
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
-use super::affected::{Affected, Reasons, attached_pod};
+use super::affected::{Affected, StaleReasons, attached_pod};
 use crate::events::feedback::Feedback;
 use crate::events::{Event, from_changes};
 use crate::gateway::GatewayView;
@@ -22,11 +22,11 @@ use crate::watch::{Objects, WorkQueues};
 const BATCH: usize = 1_000;
 /// Reasons are refreshed this long after the first change that may affect them, because one change may affect the
 /// reasons of thousands of objects.
-const REASONS: Duration = Duration::from_secs(1);
+const REASON_REFRESH_DELAY: Duration = Duration::from_secs(1);
 /// The numbers in Reservations are refreshed this long after the first change that may affect them.
-const NUMBERS: Duration = Duration::from_mins(1);
+const RESERVATION_REFRESH_DELAY: Duration = Duration::from_mins(1);
 /// The interval between two such refreshes, which leaves most of the rate limit to real changes.
-const BETWEEN_NUMBERS: Duration = Duration::from_millis(100);
+const RESERVATION_REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Follows the ledger during one leader session.
 pub struct Feed<L> {
@@ -38,7 +38,7 @@ pub struct Feed<L> {
     /// The changes read so far of an entry that may have more.
     entry: Vec<Change>,
     /// The objects with stale condition reasons, and when to queue them.
-    reasons: Reasons,
+    reasons: StaleReasons,
     reasons_at: Option<Instant>,
 }
 
@@ -49,7 +49,7 @@ impl<L: Ledger> Feed<L> {
         queues: Arc<WorkQueues>,
         feedback: Arc<Feedback>,
     ) -> Feed<L> {
-        let (entry, reasons) = (Vec::new(), Reasons::default());
+        let (entry, reasons) = (Vec::new(), StaleReasons::default());
         Feed { ledger, objects, queues, feedback, gateway: None, entry, reasons, reasons_at: None }
     }
 
@@ -61,10 +61,10 @@ impl<L: Ledger> Feed<L> {
     /// Runs until the future is dropped.
     pub async fn run(mut self) {
         let mut revision = self.ledger.revision();
-        let mut after = self.ledger.begun_at();
+        let mut after = self.ledger.start_revision();
         loop {
             let now = *revision.borrow_and_update();
-            after = self.read(after, now).await;
+            after = self.process_changes(after, now).await;
             let reasons_at = self.reasons_at;
             let reasons_are_due = async {
                 match reasons_at {
@@ -82,7 +82,7 @@ impl<L: Ledger> Feed<L> {
                     let reasons = std::mem::take(&mut self.reasons);
                     self.queues.mirror.add_all(reasons.keys(&self.ledger));
                     for (at, key) in (0..).zip(reasons.stateful_sets(&self.ledger)) {
-                        self.queues.reservations.add_after(key, NUMBERS + BETWEEN_NUMBERS * at);
+                        self.queues.reservations.add_after(key, RESERVATION_REFRESH_DELAY + RESERVATION_REFRESH_INTERVAL * at);
                     }
                 }
             }
@@ -90,15 +90,15 @@ impl<L: Ledger> Feed<L> {
     }
 
     /// Processes the changes in `(after, now]`, and returns the last revision. It yields after each batch.
-    async fn read(&mut self, mut after: Revision, now: Revision) -> Revision {
+    async fn process_changes(&mut self, mut after: Revision, now: Revision) -> Revision {
         while after < now {
             tokio::task::yield_now().await;
             after = match self.ledger.changes(after, BATCH) {
                 Ok(changes) if changes.is_empty() => break,
                 Ok(changes) => {
-                    self.pass_on_traces(&changes);
+                    self.forward_traces(&changes);
                     self.queue_affected(&changes);
-                    self.queue_declarations(&changes);
+                    self.queue_reconciles(&changes);
                     let last = changes.last().map_or(now, |change| change.revision);
                     self.record_events(changes, last >= now);
                     last
@@ -113,7 +113,7 @@ impl<L: Ledger> Feed<L> {
                         ledger.tables().reservations().keys().map(Key::stateful_set).collect::<Vec<_>>()
                     });
                     for key in reservations {
-                        self.queues.show_reservation(key);
+                        self.queues.queue_reservation_write(key);
                     }
                     let pods: Vec<Key> = self
                         .ledger
@@ -127,28 +127,28 @@ impl<L: Ledger> Feed<L> {
     }
 
     /// This comes before the objects are queued, so that their next passes find the traces.
-    fn pass_on_traces(&self, changes: &[Change]) {
+    fn forward_traces(&self, changes: &[Change]) {
         for entry in changes.chunk_by(|one, next| one.index == next.index) {
             let Some(trace) = self.ledger.trace(entry[0].index) else { continue };
-            for key in Affected::by(entry).keys(&self.ledger) {
+            for key in Affected::from_changes(entry).keys(&self.ledger) {
                 self.queues.traces.add(key, trace.clone());
             }
         }
     }
 
     fn queue_affected(&mut self, changes: &[Change]) {
-        let mut affected = Affected::by(changes);
+        let mut affected = Affected::from_changes(changes);
         if !affected.reasons.is_empty() {
-            self.reasons_at.get_or_insert(Instant::now() + REASONS);
-            self.reasons.add(std::mem::take(&mut affected.reasons));
+            self.reasons_at.get_or_insert(Instant::now() + REASON_REFRESH_DELAY);
+            self.reasons.merge(std::mem::take(&mut affected.reasons));
         }
-        affected.reservations.iter().for_each(|id| self.queues.show_reservation(Key::stateful_set(id)));
-        self.queues.reconcile.add_all(affected.pods(&self.ledger));
+        affected.reservations.iter().for_each(|id| self.queues.queue_reservation_write(Key::stateful_set(id)));
+        self.queues.reconcile.add_all(affected.pods_to_reconcile(&self.ledger));
         self.queues.mirror.add_all(affected.keys(&self.ledger));
     }
 
     /// Queues the unchanged objects whose desired actions differ after these ledger changes.
-    fn queue_declarations(&self, changes: &[Change]) {
+    fn queue_reconciles(&self, changes: &[Change]) {
         let has = |is: fn(&statemachine::Event) -> bool| changes.iter().any(|change| is(&change.event));
         if has(|event| matches!(event, statemachine::Event::Rules { .. })) {
             for kind in [Kind::IpPool, Kind::ExternalIpPool, Kind::Node, Kind::Pod, Kind::Egress] {
@@ -156,7 +156,7 @@ impl<L: Ledger> Feed<L> {
             }
         }
         if has(|event| matches!(event, statemachine::Event::Fenced { .. })) {
-            let mut pods = self.objects.cache.all(Kind::Pod);
+            let mut pods = self.objects.cache.list(Kind::Pod);
             pods.retain(|(_, live)| live.object.as_ref().is_ok_and(|pod| pod.metadata().deletion_timestamp.is_some()));
             self.queues.reconcile.add_all(pods.into_iter().map(|(key, _)| key));
         }
@@ -167,29 +167,29 @@ impl<L: Ledger> Feed<L> {
     fn record_events(&mut self, changes: Vec<Change>, is_last: bool) {
         for change in changes {
             if self.entry.last().is_some_and(|last| last.index != change.index) {
-                self.record_entry();
+                self.record_entry_events();
             }
             self.entry.push(change);
         }
         if is_last {
-            self.record_entry();
+            self.record_entry_events();
         }
     }
 
-    fn record_entry(&mut self) {
+    fn record_entry_events(&mut self) {
         // The ledger does not know that a Pod outside a StatefulSet will ask for the same address again.
         for change in &mut self.entry {
             if let statemachine::Event::Declined { address, pod, cooling_until, .. } = &mut change.event {
                 let live = self.objects.cache.get(&Key::pod(&pod.namespace, &pod.name));
                 cooling_until.take_if(|_| {
-                    live.is_some_and(|it| it.object.as_ref().is_ok_and(|it| translate::asks_for(it, *address)))
+                    live.is_some_and(|it| it.object.as_ref().is_ok_and(|it| translate::requests_address(it, *address)))
                 });
             }
         }
         for event in
             from_changes(&std::mem::take(&mut self.entry), |node| self.gateway.as_ref()?.exclusion_reason(node))
         {
-            let uid = self.uid(&event.about);
+            let uid = self.uid(&event.regarding);
             self.feedback.recorder.record(Event { uid, ..event });
         }
     }

@@ -20,7 +20,7 @@ pub struct ObjectState<M> {
     /// The response to our last request, while it is newer than the cache.
     answered: Option<Arc<Live>>,
     /// The version that the cache had at the last pass.
-    shown: Option<Arc<Live>>,
+    last_cached: Option<Arc<Live>>,
     /// The object as our last write of its status left it.
     pub written: Option<Arc<Live>>,
     /// The `selectedPods` that the API server has pruned from that write.
@@ -44,25 +44,25 @@ pub struct ObjectState<M> {
     pub status_conflict: WriteConflict,
     /// The traces of the requests whose changes the next write of the status shows.
     pub traces: Vec<Arc<dyn Trace>>,
-    pub memory: M,
+    pub extra: M,
 }
 
 impl<M: Default> ObjectState<M> {
     /// The newer of the cached version and our last response.
-    pub fn newest(&mut self, cached: Arc<Live>) -> Arc<Live> {
+    pub fn resolve_newest(&mut self, cached: Arc<Live>) -> Arc<Live> {
         // A watch delivers each version once, in order. A repeated or older version means a relist, perhaps after an
         // etcd restore that lost our write. If the write was not lost, the next one conflicts, and the object is
         // fetched.
-        let is_listed_again = self.shown.as_ref().is_some_and(|shown| {
-            !Arc::ptr_eq(shown, &cached) && !is_newer(&cached.resource_version, &shown.resource_version)
+        let is_listed_again = self.last_cached.as_ref().is_some_and(|last_cached| {
+            !Arc::ptr_eq(last_cached, &cached) && !is_newer(&cached.resource_version, &last_cached.resource_version)
         });
         let answered = self.answered.as_ref().filter(|_| !is_listed_again);
         if let Some(answered) = answered.filter(|it| is_newer(&it.resource_version, &cached.resource_version)) {
-            self.shown = Some(cached);
+            self.last_cached = Some(cached);
             return answered.clone();
         }
-        self.reset_unless(&cached.uid);
-        self.shown = Some(cached.clone());
+        self.reset_if_replaced(&cached.uid);
+        self.last_cached = Some(cached.clone());
         self.answered = None;
         // Statuses may be large, so both share one copy of the same version.
         if self.written.as_ref().is_some_and(|it| it.resource_version == cached.resource_version) {
@@ -72,24 +72,24 @@ impl<M: Default> ObjectState<M> {
     }
 
     pub fn answered(&mut self, live: Arc<Live>) {
-        self.reset_unless(&live.uid);
+        self.reset_if_replaced(&live.uid);
         self.answered = Some(live);
     }
 
     /// Forgets everything if the name belongs to another object now.
-    fn reset_unless(&mut self, uid: &Name) {
+    fn reset_if_replaced(&mut self, uid: &Name) {
         if self.uid != *uid {
             *self =
                 ObjectState { uid: uid.clone(), traces: std::mem::take(&mut self.traces), ..ObjectState::default() };
         }
     }
 
-    pub fn succeeded(&mut self) {
+    pub fn reset_backoff(&mut self) {
         self.failures = 0;
     }
 
     /// Records a failed request, and returns when to retry. `after` is the API server's `Retry-After`.
-    pub fn failed(&mut self, now: Instant, after: Option<Duration>) -> Instant {
+    pub fn record_failure(&mut self, now: Instant, after: Option<Duration>) -> Instant {
         let pause = match after {
             Some(after) => after.mul_f64(rand::random_range(1.0..1.25)),
             None => pause(self.failures),

@@ -18,7 +18,7 @@ use super::object_state::ObjectState;
 use super::requests::{self, Failure};
 use super::spec_refusal::SpecRefusal;
 use super::write_conflict::WriteConflict;
-use crate::diagnostics::metrics::{Load, Loaded};
+use crate::diagnostics::metrics::{Load, LoadSource};
 use crate::events::Event;
 use crate::events::feedback::Feedback;
 use crate::requests::{ByteRateLimit, PodRateLimit, RateLimit};
@@ -26,10 +26,10 @@ use crate::watch::{Objects, WorkQueues};
 
 /// The minimum interval between two status writes of one IPPool, and between two passes over a delayed one. It batches
 /// concurrent reservations, which makes the last of them visible earlier.
-const GATHERING: Duration = Duration::from_millis(100);
+const POOL_WRITE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The maximum interval between two passes over a delayed status.
-const LOOKS_MAX: Duration = Duration::from_millis(300);
+const RECHECK_INTERVAL_MAX: Duration = Duration::from_millis(300);
 
 /// The state that all write passes of a leader session share.
 pub struct Context {
@@ -59,17 +59,17 @@ impl Context {
     }
 }
 
-impl Loaded for Context {
+impl LoadSource for Context {
     fn load(&self) -> Load {
         let now = Instant::now();
         Load {
-            placement_queue: self.queues.reconcile.of(Lane::Placement).due(),
-            addresses_queue: self.queues.reconcile.of(Lane::Addresses).due(),
-            reservations_queue: self.queues.reservations.due(),
-            spec_budget: self.spec_budget.used(now),
-            status_budget: self.status_budget.used(now),
-            byte_budget: self.byte_budget.used(now),
-            pods_budget: self.pods_budget.as_ref().map_or(0.0, |budget| budget.used(now)),
+            placement_queue: self.queues.reconcile.for_lane(Lane::Placement).due_count(),
+            addresses_queue: self.queues.reconcile.for_lane(Lane::Addresses).due_count(),
+            reservations_queue: self.queues.reservations.due_count(),
+            spec_budget: self.spec_budget.utilization(now),
+            status_budget: self.status_budget.utilization(now),
+            byte_budget: self.byte_budget.utilization(now),
+            pods_budget: self.pods_budget.as_ref().map_or(0.0, |budget| budget.utilization(now)),
         }
     }
 }
@@ -103,12 +103,12 @@ pub struct Pass<M> {
 
 impl<M: Default> Pass<M> {
     /// The newest known version of the object. `None` if it is gone.
-    pub fn newest(&mut self) -> Option<Arc<Live>> {
-        Some(self.state.newest(self.context.objects.cache.get(&self.key)?))
+    pub fn newest_version(&mut self) -> Option<Arc<Live>> {
+        Some(self.state.resolve_newest(self.context.objects.cache.get(&self.key)?))
     }
 
     /// The time until which a request is delayed. `None` if it may be sent now.
-    pub fn wait(&mut self, part: Part, now: Instant) -> Option<Instant> {
+    pub fn reserve_write(&mut self, part: Part, now: Instant) -> Option<Instant> {
         if let Some(at) = self.state.not_before.filter(|at| *at > now) {
             return Some(at);
         }
@@ -116,7 +116,7 @@ impl<M: Default> Pass<M> {
             Part::Spec => (&mut self.state.spec_slot, &self.context.spec_budget),
             Part::Status => (&mut self.state.status_slot, &self.context.status_budget),
         };
-        let at = *slot.get_or_insert_with(|| budget.take(now));
+        let at = *slot.get_or_insert_with(|| budget.reserve(now));
         if at > now {
             return Some(at);
         }
@@ -129,49 +129,49 @@ impl<M: Default> Pass<M> {
     /// The byte rate limit delays only writes that nobody waits for and, if tenants are rate-limited, those for Pods
     /// whose Namespaces are over their own limit. The caller retries with the newest status at the returned time, or
     /// earlier if the object changes. `now` is when the computation of the status began.
-    pub fn wait_for_status(&mut self, bytes: usize, awaited: Awaited, now: Instant) -> Option<Instant> {
+    pub fn reserve_status_write(&mut self, bytes: usize, awaited: Awaited, now: Instant) -> Option<Instant> {
         let ObjectState { pace, not_before, awaited_by, .. } = &mut self.state;
         let passes_at = match (&awaited, &self.context.pods_budget) {
             (Awaited::ByNobody, _) => None,
-            (Awaited::ByPods(namespaces), Some(budget)) => Some(budget.when(now, bytes, namespaces)),
+            (Awaited::ByPods(namespaces), Some(budget)) => Some(budget.available_at(now, bytes, namespaces)),
             (Awaited::ByPods(_), None) | (Awaited::ByOthers, _) => Some(now),
         };
         *awaited_by = BTreeSet::new();
         if passes_at.is_some_and(|at| at <= now) {
-            pace.let_pass();
+            pace.bypass_limit();
             if let Awaited::ByPods(namespaces) = awaited {
                 *awaited_by = namespaces;
             }
-        } else if let Some(until) = pace.hold_back(&self.context.byte_budget, bytes, now) {
+        } else if let Some(until) = pace.reserve_write(&self.context.byte_budget, bytes, now) {
             let until = passes_at.map_or(until, |at| at.min(until));
             if self.key.kind == Kind::IpPool {
                 // A large pool's status is slow to compute, and every change triggers another pass. Passes may take a
                 // tenth of the time, but the next one may have a change that somebody waits for.
-                let pause = (now.elapsed() * 9).clamp(GATHERING, LOOKS_MAX);
+                let pause = (now.elapsed() * 9).clamp(POOL_WRITE_INTERVAL, RECHECK_INTERVAL_MAX);
                 *not_before = Some((*not_before).unwrap_or(now).max(now + pause));
             }
             return Some(until);
         }
-        self.wait(Part::Status, now)
+        self.reserve_write(Part::Status, now)
     }
 
     /// Records a successful status write whose request started at `began`.
-    pub fn wrote_status(&mut self, bytes: usize, began: Instant) {
+    pub fn record_status_write(&mut self, bytes: usize, began: Instant) {
         let took = began.elapsed();
         self.context.feedback.report.metrics.status_write.observe(took.as_secs_f64());
         for trace in std::mem::take(&mut self.state.traces) {
             trace.status_written(&self.key, took);
         }
-        self.state.succeeded();
-        self.state.pace.wrote(&self.context.byte_budget, bytes, began);
+        self.state.reset_backoff();
+        self.state.pace.record_write(&self.context.byte_budget, bytes, began);
         let awaited_by = std::mem::take(&mut self.state.awaited_by);
         if let Some(budget) = self.context.pods_budget.as_ref().filter(|_| !awaited_by.is_empty()) {
-            budget.wrote(began, bytes, &awaited_by);
+            budget.charge(began, bytes, &awaited_by);
         }
         if self.key.kind == Kind::IpPool {
             let now = Instant::now();
             // A slow API server gets a delay of half its response time.
-            self.state.not_before = Some((began + GATHERING).max(now + (now - began) / 2));
+            self.state.not_before = Some((began + POOL_WRITE_INTERVAL).max(now + (now - began) / 2));
         }
         self.context.feedback.report.change(|state| {
             state.status_writes += 1;
@@ -181,12 +181,12 @@ impl<M: Default> Pass<M> {
 
     /// Records that the API server rejects the spec of this Egress. Its status is still written, and reports that. Each
     /// new reason emits an Event.
-    pub fn spec_refused(&mut self, uid: &Name, after: Option<Duration>, why: String) -> Next {
-        let former = self.state.spec_refusal.take();
-        let refusal = SpecRefusal::new(former.as_ref(), why, after, Instant::now());
+    pub fn handle_spec_refusal(&mut self, uid: &Name, after: Option<Duration>, why: String) -> Next {
+        let previous = self.state.spec_refusal.take();
+        let refusal = SpecRefusal::new(previous.as_ref(), why, after, Instant::now());
         let Feedback { report, recorder, .. } = &*self.context.feedback;
         report.object_failed(&self.key, &format_args!("spec: {}", refusal.why));
-        if former.is_none_or(|former| former.why != refusal.why) {
+        if previous.is_none_or(|previous| previous.why != refusal.why) {
             let note = format!("failed to write the allocated IP to spec: {}", refusal.why);
             recorder.record(Event::new(self.key.clone(), uid.clone(), EventReason::SpecNotWritten, note));
         }
@@ -195,17 +195,17 @@ impl<M: Default> Pass<M> {
     }
 
     /// The next step once the status is up to date: none, unless the spec must be retried.
-    pub fn status_is_right(&self) -> Next {
-        self.state.spec_refusal.as_ref().map_or(Next::UpToDate, |refusal| Next::At(refusal.again))
+    pub fn next_after_status(&self) -> Next {
+        self.state.spec_refusal.as_ref().map_or(Next::UpToDate, |refusal| Next::At(refusal.retry_at))
     }
 
     /// Returns the next step, or `None` if the newest version was fetched and the caller should retry at once.
-    pub async fn failed(&mut self, failure: Failure) -> Option<Next> {
-        if matches!(failure, Failure::Outdated) {
+    pub async fn handle_failure(&mut self, failure: Failure) -> Option<Next> {
+        if matches!(failure, Failure::Conflict) {
             self.context.feedback.report.metrics.conflicts.inc();
         }
         let failure = match failure {
-            Failure::Outdated => match requests::get(&self.context.objects, &self.key).await {
+            Failure::Conflict => match requests::get(&self.context.objects, &self.key).await {
                 Ok(live) => {
                     self.state.answered(live);
                     return None;
@@ -216,28 +216,28 @@ impl<M: Default> Pass<M> {
         };
         Some(match failure {
             Failure::Gone(_) => Next::Gone,
-            Failure::Outdated => self.give_up(),
-            Failure::Refused(after, why) | Failure::Again(after, why) => {
+            Failure::Conflict => self.back_off(),
+            Failure::Refused(after, why) | Failure::Unavailable(after, why) => {
                 // The write may have been applied although it got no response.
                 self.state.written = None;
                 warn!(object = %self.key, why, "failed to update the object; retrying with backoff");
                 self.context.feedback.report.object_failed(&self.key, &why);
-                Next::At(self.state.failed(Instant::now(), after))
+                Next::At(self.state.record_failure(Instant::now(), after))
             }
         })
     }
 
     /// Backs off because the object changes faster than it can be written.
-    pub fn give_up(&mut self) -> Next {
-        Next::At(self.state.failed(Instant::now(), None))
+    pub fn back_off(&mut self) -> Next {
+        Next::At(self.state.record_failure(Instant::now(), None))
     }
 
     /// Queues another pass at this time, whatever the result of this one.
-    pub fn queue_at(&self, at: Instant, now: Instant) {
+    pub fn requeue_at(&self, at: Instant, now: Instant) {
         self.context.queues.mirror.add_after(self.key.clone(), at.saturating_duration_since(now));
     }
 
-    fn conflict(&mut self, part: Part) -> &mut WriteConflict {
+    fn conflict_mut(&mut self, part: Part) -> &mut WriteConflict {
         match part {
             Part::Spec => &mut self.state.spec_conflict,
             Part::Status => &mut self.state.status_conflict,
@@ -245,24 +245,24 @@ impl<M: Default> Pass<M> {
     }
 
     /// Records that a part is up to date. A write conflict ends once nobody has changed the part for long enough.
-    pub fn found_intact(&mut self, part: Part) {
-        if self.conflict(part).with().is_none() {
+    pub fn record_up_to_date(&mut self, part: Part) {
+        if self.conflict_mut(part).other_writer().is_none() {
             return;
         }
         let now = Instant::now();
-        if let Some(until) = self.conflict(part).found_intact(now) {
-            return self.queue_at(until, now);
+        if let Some(until) = self.conflict_mut(part).record_up_to_date(now) {
+            return self.requeue_at(until, now);
         }
-        if self.state.spec_conflict.with().is_none() && self.state.status_conflict.with().is_none() {
+        if self.state.spec_conflict.other_writer().is_none() && self.state.status_conflict.other_writer().is_none() {
             self.context.feedback.report.change(|state| state.contested.remove(&self.key));
         }
     }
 
     /// Records that another writer's change was overwritten. Emits an Event, and another if a conflict begins.
-    pub fn repaired(&mut self, part: Part, uid: &Name, by: &Name) {
+    pub fn record_repair(&mut self, part: Part, uid: &Name, by: &Name) {
         let now = Instant::now();
-        let conflict_begins = self.conflict(part).repaired(now, by);
-        let paused_until = self.conflict(part).paused_until(now);
+        let conflict_begins = self.conflict_mut(part).record_repair(now, by);
+        let paused_until = self.conflict_mut(part).paused_until(now);
         let Feedback { report, recorder, .. } = &*self.context.feedback;
         report.change(|state| {
             state.repairs += 1;
@@ -284,7 +284,7 @@ impl<M: Default> Pass<M> {
             recorder.record(Event::new(self.key.clone(), uid.clone(), EventReason::Contested, note));
         }
         if let Some(until) = paused_until {
-            self.queue_at(until, now);
+            self.requeue_at(until, now);
         }
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_k8s_client::{
-    Absent, Egresses, ExternalIpPools, IpPools, Live, PATIENCE, Watchable, Watched, cause, or_absent,
+    Absent, Egresses, ExternalIpPools, IpPools, Live, REQUEST_TIMEOUT, Watchable, Watched, cause, or_absent,
 };
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::{FIELD_MANAGER, Kind};
@@ -21,16 +21,16 @@ pub enum Failure {
     /// The object does not exist.
     Gone(Absent),
     /// A conflict: the object's `resourceVersion` has changed.
-    Outdated,
+    Conflict,
     /// The API server rejects this write: a webhook or a policy refuses it or times out, or RBAC denies it. Other
     /// writes may succeed. The duration is the `Retry-After`, if any.
     Refused(Option<Duration>, String),
     /// Any other failure, which affects all writes.
-    Again(Option<Duration>, String),
+    Unavailable(Option<Duration>, String),
 }
 
 pub async fn get(objects: &Objects, key: &Key) -> Result<Arc<Live>, Failure> {
-    done(objects.fetch(key)).await
+    await_response(objects.fetch(key)).await
 }
 
 /// Writes the status of an object, if the object still has this version.
@@ -45,7 +45,7 @@ pub async fn put_status(client: &Client, key: &Key, version: &str, status: &Valu
             let answer = api.replace_subresource("status", &key.name, &params, body).await;
             or_absent::<Watched<T>, _>(answer, &(), &key.name)
         };
-        Ok(done(answer).await?.live)
+        Ok(await_response(answer).await?.live)
     }
     let body = Body {
         api_version: key.kind.api_version(),
@@ -57,7 +57,7 @@ pub async fn put_status(client: &Client, key: &Key, version: &str, status: &Valu
         Kind::IpPool => put::<IpPools>(client, key, &body).await,
         Kind::ExternalIpPool => put::<ExternalIpPools>(client, key, &body).await,
         Kind::Egress => put::<Egresses>(client, key, &body).await,
-        _ => Err(Failure::Again(None, "status updates are not supported for this kind".to_owned())),
+        _ => Err(Failure::Unavailable(None, "status updates are not supported for this kind".to_owned())),
     }
 }
 
@@ -70,7 +70,7 @@ pub async fn patch_spec(client: &Client, key: &Key, version: &str, fields: &Valu
         let answer = api.patch(&key.name, &params, &patch).await;
         or_absent::<Watched<Egresses>, _>(answer, &(), &key.name)
     };
-    Ok(done(answer).await?.live)
+    Ok(await_response(answer).await?.live)
 }
 
 /// The body of a write of `status`. The API server ignores the other fields, so they are not sent.
@@ -91,27 +91,29 @@ struct Metadata<'a> {
 }
 
 /// Awaits a request with a timeout, and classifies its error.
-pub async fn done<T>(request: impl Future<Output = Result<Result<T, Absent>, kube::Error>>) -> Result<T, Failure> {
-    match tokio::time::timeout(PATIENCE, request).await {
+pub async fn await_response<T>(
+    request: impl Future<Output = Result<Result<T, Absent>, kube::Error>>,
+) -> Result<T, Failure> {
+    match tokio::time::timeout(REQUEST_TIMEOUT, request).await {
         Ok(Ok(answer)) => answer.map_err(Failure::Gone),
-        Ok(Err(error)) => Err(meaning(&error)),
+        Ok(Err(error)) => Err(classify_error(&error)),
         // A webhook may keep the API server waiting for up to 30 s.
-        Err(_) => Err(Failure::Refused(None, format!("request timed out after {} s", PATIENCE.as_secs()))),
+        Err(_) => Err(Failure::Refused(None, format!("request timed out after {} s", REQUEST_TIMEOUT.as_secs()))),
     }
 }
 
-fn meaning(error: &kube::Error) -> Failure {
+fn classify_error(error: &kube::Error) -> Failure {
     if let kube::Error::Api(status) = error {
         if status.code == 409 {
-            return Failure::Outdated;
+            return Failure::Conflict;
         }
         let seconds = status.details.as_ref().map_or(0, |details| details.retry_after_seconds);
         let after = (seconds > 0).then(|| Duration::from_secs(seconds.into()));
         return match status.code {
             // The API server is overloaded, or does not answer behind a proxy.
-            429 | 502..=504 => Failure::Again(after, cause(error)),
+            429 | 502..=504 => Failure::Unavailable(after, cause(error)),
             _ => Failure::Refused(after, cause(error)),
         };
     }
-    Failure::Again(None, cause(error))
+    Failure::Unavailable(None, cause(error))
 }

@@ -13,16 +13,16 @@ const WHY_MAX: usize = 512;
 pub struct SpecRefusal {
     /// The API server's error, in one line.
     pub why: String,
-    pub again: Instant,
+    pub retry_at: Instant,
     failures: u32,
 }
 
 impl SpecRefusal {
     /// The backoff continues from `previous`, and is at least the API server's `after`, up to the maximum backoff.
-    pub fn new(former: Option<&SpecRefusal>, mut why: String, after: Option<Duration>, now: Instant) -> SpecRefusal {
+    pub fn new(previous: Option<&SpecRefusal>, mut why: String, after: Option<Duration>, now: Instant) -> SpecRefusal {
         why.truncate(why.floor_char_boundary(WHY_MAX));
-        let failures = former.map_or(0, |former| former.failures.saturating_add(1));
+        let failures = previous.map_or(0, |previous| previous.failures.saturating_add(1));
         let again = now + pause(failures).max(after.unwrap_or_default()).min(PAUSE_MAX);
-        SpecRefusal { why, again, failures }
+        SpecRefusal { why, retry_at: again, failures }
     }
 }

@@ -6,8 +6,8 @@ use holdfast_k8s_client::Live;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::{Kind, Object};
 use holdfast_k8s_status::{
-    Awaited, SpecDiff, addresses_were_chosen, awaited, chosen_address_was_removed, compare, complete, is_newer,
-    is_newer_in, is_up_to_date, json_bytes, lacks_only_pruned_count, pruned_count, put_selected_pods,
+    Awaited, SpecDiff, addresses_were_chosen, awaited, chosen_address_was_removed, compare, complete,
+    differs_only_in_pruned_count, is_newer, is_newer_in, is_up_to_date, json_bytes, pruned_count, put_selected_pods,
     spec_is_not_written, time_of,
 };
 use holdfast_statemachine::Name;
@@ -21,7 +21,7 @@ use super::pass::{Next, Part, Pass};
 use super::requests::{Failure, patch_spec, put_status};
 use super::strategy::Strategy;
 use super::wanted_status::{WantedStatus, wanted_status};
-use crate::gateway::Findings;
+use crate::gateway::GatewayStatus;
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 
@@ -31,23 +31,23 @@ const ATTEMPTS: usize = 4;
 /// Writes whole statuses, and the addresses that the ledger chose for Egresses.
 pub struct Standalone<L> {
     ledger: TermLedger<L>,
-    gateway: Option<Arc<Findings>>,
+    gateway: Option<Arc<GatewayStatus>>,
 }
 
 impl<L: Ledger> Standalone<L> {
     /// With a gateway, an Egress's status follows the agents' reports.
-    pub fn new(ledger: TermLedger<L>, gateway: Option<Arc<Findings>>) -> Standalone<L> {
+    pub fn new(ledger: TermLedger<L>, gateway: Option<Arc<GatewayStatus>>) -> Standalone<L> {
         Standalone { ledger, gateway }
     }
 
-    fn is_overtaken(&self, live: &Live, wanted: &WantedStatus) -> bool {
+    fn has_status_from_later_leader(&self, live: &Live, wanted: &WantedStatus) -> bool {
         let (there, managers, cluster) = (&live.status, &live.managers, self.ledger.cluster());
         wanted.index.is_some_and(|at| is_newer(there, managers, cluster, at))
             || is_newer_in("term", there, managers, cluster, self.ledger.term())
     }
 
     /// The fields that the spec of an Egress lacks, and who removed them if somebody did. `None` if it lacks none.
-    fn missing_fields(&self, key: &Key, live: &Live) -> Option<(Value, Option<Name>)> {
+    fn compute_spec_patch(&self, key: &Key, live: &Live) -> Option<(Value, Option<Name>)> {
         let Ok(Object::Egress(egress)) = &live.object else { return None };
         let row = self
             .ledger
@@ -55,11 +55,11 @@ impl<L: Ledger> Standalone<L> {
         let chosen = addresses_were_chosen(&egress.spec, &live.managers);
         let SpecDiff::Patch(fields) = compare(&egress.spec, chosen, &row) else { return None };
         let was_removed = chosen_address_was_removed(&egress.spec, &live.status, self.ledger.cluster(), &row);
-        Some((fields, was_removed.then(|| other_writer::of_spec(live))))
+        Some((fields, was_removed.then(|| other_writer::find_spec_writer(live))))
     }
 
     /// The completed desired status. `None` if the ledger has none for this object.
-    fn wanted(&self, pass: &Pass<()>, live: &Arc<Live>) -> Option<WantedStatus> {
+    fn compute_status(&self, pass: &Pass<()>, live: &Arc<Live>) -> Option<WantedStatus> {
         let time = time_of(Timestamp::now().as_second());
         let gateway = self.gateway.as_deref();
         let mut wanted = wanted_status(&self.ledger, &pass.context.feedback, gateway, &pass.key, live, &time)?;
@@ -75,75 +75,75 @@ impl<L: Ledger> Standalone<L> {
 }
 
 impl<L: Ledger> Strategy for Standalone<L> {
-    type Remembered = ();
+    type ExtraState = ();
 
     async fn write_spec(&self, pass: &mut Pass<()>) -> Next {
         if pass.key.kind != Kind::Egress {
             return Next::Status;
         }
         for _ in 0..ATTEMPTS {
-            let Some(live) = pass.newest() else { return Next::Gone };
-            let Some((fields, other)) = self.missing_fields(&pass.key, &live) else {
-                pass.found_intact(Part::Spec);
+            let Some(live) = pass.newest_version() else { return Next::Gone };
+            let Some((fields, other)) = self.compute_spec_patch(&pass.key, &live) else {
+                pass.record_up_to_date(Part::Spec);
                 pass.state.spec_refusal = None;
                 return Next::Status;
             };
             let now = Instant::now();
-            if pass.state.spec_refusal.as_ref().is_some_and(|refusal| refusal.again > now) {
+            if pass.state.spec_refusal.as_ref().is_some_and(|refusal| refusal.retry_at > now) {
                 return Next::Status;
             }
             if other.is_some()
                 && let Some(until) = pass.state.spec_conflict.paused_until(now)
             {
-                pass.queue_at(until, now);
+                pass.requeue_at(until, now);
                 return Next::Status;
             }
-            if let Some(at) = pass.wait(Part::Spec, now) {
+            if let Some(at) = pass.reserve_write(Part::Spec, now) {
                 return Next::At(at);
             }
             match patch_spec(&pass.context.objects.client, &pass.key, &live.resource_version, &fields).await {
                 Ok(live) => {
-                    pass.state.succeeded();
+                    pass.state.reset_backoff();
                     pass.state.spec_refusal = None;
                     pass.context.feedback.report.change(|state| state.spec_writes += 1);
                     if let Some(other) = other {
-                        pass.repaired(Part::Spec, &live.uid, &other);
+                        pass.record_repair(Part::Spec, &live.uid, &other);
                     }
                     pass.state.answered(live);
                     return Next::Status;
                 }
-                Err(Failure::Refused(after, why)) => return pass.spec_refused(&live.uid, after, why),
+                Err(Failure::Refused(after, why)) => return pass.handle_spec_refusal(&live.uid, after, why),
                 Err(failure) => {
-                    if let Some(next) = pass.failed(failure).await {
+                    if let Some(next) = pass.handle_failure(failure).await {
                         return next;
                     }
                 }
             }
         }
         // Either the Egress changes constantly, or a webhook rejects the write with 409.
-        let Some(live) = pass.newest() else { return Next::Gone };
-        pass.spec_refused(&live.uid, None, format!("all {ATTEMPTS} attempts failed with a conflict"))
+        let Some(live) = pass.newest_version() else { return Next::Gone };
+        pass.handle_spec_refusal(&live.uid, None, format!("all {ATTEMPTS} attempts failed with a conflict"))
     }
 
     async fn write_status(&self, pass: &mut Pass<()>) -> Next {
         for _ in 0..ATTEMPTS {
-            let Some(live) = pass.newest() else { return Next::Gone };
+            let Some(live) = pass.newest_version() else { return Next::Gone };
             let now = Instant::now();
             if let Some(at) = pass.state.not_before.filter(|at| *at > now) {
                 return Next::At(at);
             }
-            let Some(wanted) = self.wanted(pass, &live) else { return Next::UpToDate };
-            if self.is_overtaken(&live, &wanted) {
+            let Some(wanted) = self.compute_status(pass, &live) else { return Next::UpToDate };
+            if self.has_status_from_later_leader(&live, &wanted) {
                 debug!(object = %pass.key, "status is newer than this replica's ledger; skipping the update");
                 return Next::UpToDate;
             }
             if is_up_to_date(&live.status, &wanted.status)
-                || lacks_only_pruned_count(&live.status, &wanted.status, pass.state.pruned_count)
+                || differs_only_in_pruned_count(&live.status, &wanted.status, pass.state.pruned_count)
             {
-                pass.found_intact(Part::Status);
-                return pass.status_is_right();
+                pass.record_up_to_date(Part::Status);
+                return pass.next_after_status();
             }
-            let other = other_writer::of_status(&live, pass.state.written.as_deref(), self.ledger.cluster());
+            let other = other_writer::find_status_writer(&live, pass.state.written.as_deref(), self.ledger.cluster());
             if other.is_some()
                 && let Some(until) = pass.state.status_conflict.paused_until(now)
             {
@@ -155,28 +155,28 @@ impl<L: Ledger> Strategy for Standalone<L> {
                 (None, true) => awaited(pass.key.kind, &live.status, &wanted.status),
                 (None, false) => Awaited::ByNobody,
             };
-            if let Some(at) = pass.wait_for_status(bytes, awaited, now) {
+            if let Some(at) = pass.reserve_status_write(bytes, awaited, now) {
                 return Next::At(at);
             }
             let began = Instant::now();
             match put_status(&pass.context.objects.client, &pass.key, &live.resource_version, &wanted.status).await {
                 Ok(live) => {
-                    pass.wrote_status(bytes, began);
+                    pass.record_status_write(bytes, began);
                     if let Some(other) = other {
-                        pass.repaired(Part::Status, &live.uid, &other);
+                        pass.record_repair(Part::Status, &live.uid, &other);
                     }
                     pass.state.answered(live.clone());
                     pass.state.pruned_count = pruned_count(&wanted.status, &live.status);
                     pass.state.written = Some(live);
-                    return pass.status_is_right();
+                    return pass.next_after_status();
                 }
                 Err(failure) => {
-                    if let Some(next) = pass.failed(failure).await {
+                    if let Some(next) = pass.handle_failure(failure).await {
                         return next;
                     }
                 }
             }
         }
-        pass.give_up()
+        pass.back_off()
     }
 }

@@ -16,7 +16,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::events::feedback::Feedback;
-use crate::gateway::Findings;
+use crate::gateway::GatewayStatus;
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 
@@ -41,23 +41,28 @@ pub struct WantedStatus {
 pub fn wanted_status<L: Ledger>(
     ledger: &TermLedger<L>,
     feedback: &Feedback,
-    gateway: Option<&Findings>,
+    gateway: Option<&GatewayStatus>,
     key: &Key,
     live: &Live,
     now: &str,
 ) -> Option<WantedStatus> {
     let from_rows = match key.kind {
-        Kind::IpPool => ip_pool(ledger, key, live).map(|mut wanted| {
-            feedback.duplicate(key).into_iter().for_each(|message| put_duplicate(&mut wanted.status, message, now));
+        Kind::IpPool => wanted_ip_pool_status(ledger, key, live).map(|mut wanted| {
+            feedback
+                .duplicate_ip_message(key)
+                .into_iter()
+                .for_each(|message| put_duplicate(&mut wanted.status, message, now));
             wanted
         }),
-        Kind::ExternalIpPool => external_ip_pool(ledger, key, live),
+        Kind::ExternalIpPool => wanted_external_ip_pool_status(ledger, key, live),
         Kind::Egress => match gateway {
-            None => egress(ledger, key, live, None),
-            Some(findings) => egress(ledger, key, live, Some(&findings.realised(&key.name)?)).map(|mut wanted| {
-                loses_pods(&mut wanted.status, findings.older(&key.name).as_ref(), &live.status, now);
-                wanted
-            }),
+            None => wanted_egress_status(ledger, key, live, None),
+            Some(findings) => {
+                wanted_egress_status(ledger, key, live, Some(&findings.realised(&key.name)?)).map(|mut wanted| {
+                    loses_pods(&mut wanted.status, findings.older(&key.name).as_ref(), &live.status, now);
+                    wanted
+                })
+            }
         },
         _ => None,
     };
@@ -73,43 +78,43 @@ pub fn wanted_status<L: Ledger>(
 }
 
 /// `is_known` says whether the ledger reflects this generation of the object.
-fn observed(live: &Live, is_known: bool) -> Observed {
+fn observed_generation(live: &Live, is_known: bool) -> Observed {
     live.generation.filter(|_| is_known).map_or(Observed::Unchanged, Observed::Generation)
 }
 
-fn value(status: &impl Serialize) -> Value {
+fn to_json_value(status: &impl Serialize) -> Value {
     serde_json::to_value(status).expect("a status holds only numbers, texts and lists, which are JSON")
 }
 
-fn external_ip_pool<L: Ledger>(ledger: &TermLedger<L>, key: &Key, live: &Live) -> Option<WantedStatus> {
+fn wanted_external_ip_pool_status<L: Ledger>(ledger: &TermLedger<L>, key: &Key, live: &Live) -> Option<WantedStatus> {
     let id = PoolId { kind: PoolKind::ExternalIpPool, name: key.name.clone() };
-    let asked = live.asked_pool();
+    let desired_pool = live.desired_pool();
     let cluster = ledger.cluster();
     let (status, index, is_known) = ledger.read(|ledger| {
         let row = ledger.tables().pools().get(&id).filter(|row| row.wanted.uid == live.uid)?;
         let status = external_ip_pool_status(ledger, &id, row, cluster);
-        Some((status, pool_changed(ledger, &id, row).index, asked.as_ref() == Some(&row.wanted)))
+        Some((status, pool_changed(ledger, &id, row).index, desired_pool.as_ref() == Some(&row.wanted)))
     })?;
     Some(WantedStatus {
-        status: value(&status),
+        status: to_json_value(&status),
         index: Some(index),
-        observed: observed(live, is_known),
+        observed: observed_generation(live, is_known),
         is_whole: true,
     })
 }
 
-fn ip_pool<L: Ledger>(ledger: &TermLedger<L>, key: &Key, live: &Live) -> Option<WantedStatus> {
+fn wanted_ip_pool_status<L: Ledger>(ledger: &TermLedger<L>, key: &Key, live: &Live) -> Option<WantedStatus> {
     let id = PoolId { kind: PoolKind::IpPool, name: key.name.clone() };
-    let asked = live.asked_pool();
+    let desired_pool = live.desired_pool();
     for attempt in 0..=ATTEMPTS {
         let chunk = if attempt < ATTEMPTS { CHUNK } else { usize::MAX };
-        match read_ip_pool(ledger, &id, &live.uid, asked.as_ref(), chunk) {
+        match read_ip_pool(ledger, &id, &live.uid, desired_pool.as_ref(), chunk) {
             Read::Whole(read) => {
                 let IpPoolRead { mut status, index, is_known } = *read;
                 let is_whole = cut_to_size(&mut status, STATUS_MAX);
                 let is_whole = is_whole.expect("entries hold only texts and numbers, which are JSON");
-                let observed = observed(live, is_known);
-                return Some(WantedStatus { status: value(&status), index: Some(index), observed, is_whole });
+                let observed = observed_generation(live, is_known);
+                return Some(WantedStatus { status: to_json_value(&status), index: Some(index), observed, is_whole });
             }
             Read::Unknown => return None,
             Read::Changed => {}
@@ -137,7 +142,7 @@ fn read_ip_pool<L: Ledger>(
     ledger: &TermLedger<L>,
     id: &PoolId,
     uid: &Name,
-    asked: Option<&PutPool>,
+    desired_pool: Option<&PutPool>,
     chunk: usize,
 ) -> Read {
     let mut all: Vec<IpAddressState> = Vec::new();
@@ -152,7 +157,7 @@ fn read_ip_pool<L: Ledger>(
             let whole = (part.len() < chunk).then(|| IpPoolRead {
                 status: ip_pool_status(ledger, id, row, cluster, Vec::new()),
                 index,
-                is_known: asked == Some(&row.wanted),
+                is_known: desired_pool == Some(&row.wanted),
             });
             Some((index, part, whole))
         });
@@ -168,7 +173,7 @@ fn read_ip_pool<L: Ledger>(
     }
 }
 
-fn egress<L: Ledger>(
+fn wanted_egress_status<L: Ledger>(
     ledger: &TermLedger<L>,
     key: &Key,
     live: &Live,
@@ -185,13 +190,13 @@ fn egress<L: Ledger>(
         Some((row.clone(), rest, status))
     })?;
     status.conditions.extend(steered(&rest, realised.is_some(), row.stamp.at));
-    let is_known = match (&live.object, live.asked()) {
+    let is_known = match (&live.object, live.desired_action()) {
         (Ok(Object::Egress(egress)), Some(Action::PutEgress(put))) => {
             let chosen = addresses_were_chosen(&egress.spec, &live.managers);
             put.rest == rest && compare(&egress.spec, chosen, &row) == SpecDiff::UpToDate
         }
         _ => false,
     };
-    let observed = observed(live, is_known);
-    Some(WantedStatus { status: value(&status), index: Some(row.stamp.index), observed, is_whole: true })
+    let observed = observed_generation(live, is_known);
+    Some(WantedStatus { status: to_json_value(&status), index: Some(row.stamp.index), observed, is_whole: true })
 }

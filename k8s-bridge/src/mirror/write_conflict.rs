@@ -6,10 +6,10 @@ use std::time::Duration;
 use holdfast_statemachine::Name;
 use tokio::time::Instant;
 
-/// So many repairs within [`SPAN`] are a write conflict.
-const REPAIRS: usize = 5;
+/// So many repairs within [`CONFLICT_WINDOW`] are a write conflict.
+const CONFLICT_REPAIRS: usize = 5;
 /// During a conflict there is one repair in this time. The conflict ends after as long without another change.
-const SPAN: Duration = Duration::from_mins(1);
+const CONFLICT_WINDOW: Duration = Duration::from_mins(1);
 
 /// Other writers' changes to one part of one object.
 #[derive(Debug, Default)]
@@ -17,39 +17,39 @@ pub struct WriteConflict {
     /// The repairs of the last minute.
     repairs: VecDeque<Instant>,
     /// The other writer, while there is a conflict.
-    with: Option<Name>,
+    other_writer: Option<Name>,
 }
 
 impl WriteConflict {
     /// The other writer, if there is a conflict.
-    pub fn with(&self) -> Option<&Name> {
-        self.with.as_ref()
+    pub fn other_writer(&self) -> Option<&Name> {
+        self.other_writer.as_ref()
     }
 
     /// The time until which repairs are rate-limited.
     pub fn paused_until(&self, now: Instant) -> Option<Instant> {
-        self.with.as_ref()?;
-        self.repairs.back().map(|last| *last + SPAN).filter(|until| *until > now)
+        self.other_writer.as_ref()?;
+        self.repairs.back().map(|last| *last + CONFLICT_WINDOW).filter(|until| *until > now)
     }
 
     /// Notes a repair after a change of `by`. Returns whether it begins a conflict.
-    pub fn repaired(&mut self, now: Instant, by: &Name) -> bool {
+    pub fn record_repair(&mut self, now: Instant, by: &Name) -> bool {
         self.repairs.push_back(now);
-        while self.repairs.front().is_some_and(|first| *first + SPAN <= now) {
+        while self.repairs.front().is_some_and(|first| *first + CONFLICT_WINDOW <= now) {
             self.repairs.pop_front();
         }
-        let begins = self.with.is_none() && self.repairs.len() >= REPAIRS;
-        if begins || self.with.is_some() {
-            self.with = Some(by.clone());
+        let begins = self.other_writer.is_none() && self.repairs.len() >= CONFLICT_REPAIRS;
+        if begins || self.other_writer.is_some() {
+            self.other_writer = Some(by.clone());
         }
         begins
     }
 
     /// Ends the conflict, or returns the time at which it may end.
-    pub fn found_intact(&mut self, now: Instant) -> Option<Instant> {
+    pub fn record_up_to_date(&mut self, now: Instant) -> Option<Instant> {
         let until = self.paused_until(now);
         if until.is_none() {
-            self.with = None;
+            self.other_writer = None;
         }
         until
     }
@@ -66,18 +66,18 @@ mod tests {
         let by = Name::from("kubectl-edit");
         let mut conflict = WriteConflict::default();
         for second in 0..4 {
-            assert!(!conflict.repaired(at(second), &by), "at {second}");
+            assert!(!conflict.record_repair(at(second), &by), "at {second}");
             assert_eq!(conflict.paused_until(at(second)), None);
         }
-        assert!(conflict.repaired(at(4), &by));
-        assert_eq!((conflict.with(), conflict.paused_until(at(5))), (Some(&by), Some(at(64))));
-        assert_eq!(conflict.found_intact(at(63)), Some(at(64)));
+        assert!(conflict.record_repair(at(4), &by));
+        assert_eq!((conflict.other_writer(), conflict.paused_until(at(5))), (Some(&by), Some(at(64))));
+        assert_eq!(conflict.record_up_to_date(at(63)), Some(at(64)));
         // Another change is repaired a minute later, and the conflict goes on.
         assert_eq!(conflict.paused_until(at(64)), None);
-        assert!(!conflict.repaired(at(64), &by));
+        assert!(!conflict.record_repair(at(64), &by));
         assert_eq!(conflict.paused_until(at(70)), Some(at(124)));
-        assert_eq!(conflict.found_intact(at(124)), None);
-        assert_eq!(conflict.with(), None);
+        assert_eq!(conflict.record_up_to_date(at(124)), None);
+        assert_eq!(conflict.other_writer(), None);
     }
 
     #[test]
@@ -86,7 +86,7 @@ mod tests {
         let by = Name::from("x");
         let mut conflict = WriteConflict::default();
         for n in 0..20 {
-            assert!(!conflict.repaired(begin + Duration::from_secs(n * 15), &by), "{n}");
+            assert!(!conflict.record_repair(begin + Duration::from_secs(n * 15), &by), "{n}");
         }
     }
 }

@@ -13,10 +13,10 @@ use super::pass::{Context, Next, Part, Pass};
 use super::strategy::Strategy;
 use crate::diagnostics::report::Backlog;
 
-const AT_ONCE: usize = 32;
+const CONCURRENT_PASSES_MAX: usize = 32;
 
 /// The result of a pass.
-struct Passed<M> {
+struct PassResult<M> {
     key: Key,
     state: ObjectState<M>,
     next: Next,
@@ -24,12 +24,12 @@ struct Passed<M> {
 
 /// A FIFO queue without duplicates.
 #[derive(Default)]
-struct Line {
+struct KeyQueue {
     order: VecDeque<Key>,
     members: HashSet<Key>,
 }
 
-impl Line {
+impl KeyQueue {
     fn push(&mut self, key: Key) {
         if self.members.insert(key.clone()) {
             self.order.push_back(key);
@@ -45,12 +45,12 @@ impl Line {
 
 /// A set of waiting objects, with the time at which each was added.
 #[derive(Default)]
-struct Waiting {
+struct WaitingSet {
     since: HashMap<Key, Instant>,
     oldest: BTreeSet<(Instant, Key)>,
 }
 
-impl Waiting {
+impl WaitingSet {
     fn add(&mut self, key: &Key, now: Instant) {
         if !self.since.contains_key(key) {
             self.since.insert(key.clone(), now);
@@ -71,18 +71,18 @@ pub struct Writers<S: Strategy> {
     strategy: Arc<S>,
     context: Arc<Context>,
     /// The state of each object. A writer takes the state of its object with it.
-    states: HashMap<Key, ObjectState<S::Remembered>>,
+    states: HashMap<Key, ObjectState<S::ExtraState>>,
     /// The objects with a pass in progress, and whether each was queued again meanwhile.
     busy: HashMap<Key, bool>,
     /// Objects whose spec needs a pass. They go before all of `statuses`.
-    specs: Line,
+    specs: KeyQueue,
     /// Objects whose status needs a pass.
-    statuses: Line,
+    statuses: KeyQueue,
     /// Objects that may need a write.
-    unwritten: Waiting,
+    unwritten: WaitingSet,
     /// The subset whose status the byte rate limit delays.
-    held_back: Waiting,
-    passes: JoinSet<Passed<S::Remembered>>,
+    held_back: WaitingSet,
+    passes: JoinSet<PassResult<S::ExtraState>>,
 }
 
 impl<S: Strategy> Writers<S> {
@@ -93,10 +93,10 @@ impl<S: Strategy> Writers<S> {
             context,
             states: HashMap::new(),
             busy: HashMap::new(),
-            specs: Line::default(),
-            statuses: Line::default(),
-            unwritten: Waiting::default(),
-            held_back: Waiting::default(),
+            specs: KeyQueue::default(),
+            statuses: KeyQueue::default(),
+            unwritten: WaitingSet::default(),
+            held_back: WaitingSet::default(),
             passes: JoinSet::new(),
         }
     }
@@ -105,19 +105,19 @@ impl<S: Strategy> Writers<S> {
     pub async fn run(mut self) {
         let context = self.context.clone();
         loop {
-            self.start();
-            self.report();
+            self.spawn_passes();
+            self.report_backlog();
             tokio::select! {
-                keys = context.queues.mirror.of(self.lane).take() => keys.into_iter().for_each(|key| self.came(key)),
+                keys = context.queues.mirror.for_lane(self.lane).take_due() => keys.into_iter().for_each(|key| self.enqueue(key)),
                 Some(passed) = self.passes.join_next() => match passed {
-                    Ok(passed) => self.passed(passed),
+                    Ok(passed) => self.handle_pass_result(passed),
                     Err(error) => std::panic::resume_unwind(error.into_panic()),
                 },
             }
         }
     }
 
-    fn came(&mut self, key: Key) {
+    fn enqueue(&mut self, key: Key) {
         self.unwritten.add(&key, Instant::now());
         match self.busy.get_mut(&key) {
             Some(again) => *again = true,
@@ -125,14 +125,14 @@ impl<S: Strategy> Writers<S> {
         }
     }
 
-    fn next(&mut self) -> Option<(Key, Part)> {
+    fn pop_next(&mut self) -> Option<(Key, Part)> {
         let spec = self.specs.pop().map(|key| (key, Part::Spec));
         spec.or_else(|| self.statuses.pop().map(|key| (key, Part::Status)))
     }
 
-    fn start(&mut self) {
-        while self.passes.len() < AT_ONCE {
-            let Some((key, part)) = self.next() else { return };
+    fn spawn_passes(&mut self) {
+        while self.passes.len() < CONCURRENT_PASSES_MAX {
+            let Some((key, part)) = self.pop_next() else { return };
             if let Some(again) = self.busy.get_mut(&key) {
                 // The key was in both queues. A pass over the spec leads to one over the status anyway, so only a spec
                 // is queued again. Otherwise the two would alternate for ever.
@@ -141,7 +141,7 @@ impl<S: Strategy> Writers<S> {
             }
             self.busy.insert(key.clone(), false);
             let mut state = self.states.remove(&key).unwrap_or_default();
-            self.context.queues.traces.hand_over(&key, &mut state.traces);
+            self.context.queues.traces.drain_into(&key, &mut state.traces);
             let mut pass = Pass { context: self.context.clone(), key, state };
             let strategy = self.strategy.clone();
             self.passes.spawn(async move {
@@ -149,13 +149,13 @@ impl<S: Strategy> Writers<S> {
                     Part::Spec => strategy.write_spec(&mut pass).await,
                     Part::Status => strategy.write_status(&mut pass).await,
                 };
-                Passed { key: pass.key, state: pass.state, next }
+                PassResult { key: pass.key, state: pass.state, next }
             });
         }
     }
 
-    fn passed(&mut self, passed: Passed<S::Remembered>) {
-        let Passed { key, mut state, next } = passed;
+    fn handle_pass_result(&mut self, passed: PassResult<S::ExtraState>) {
+        let PassResult { key, mut state, next } = passed;
         if next == Next::UpToDate {
             state.traces.clear();
         }
@@ -181,15 +181,15 @@ impl<S: Strategy> Writers<S> {
             }
         }
         if again {
-            self.came(key);
+            self.enqueue(key);
         }
     }
 
-    fn report(&self) {
-        let backlog = |waiting: &Waiting| Backlog {
+    fn report_backlog(&self) {
+        let backlog = |waiting: &WaitingSet| Backlog {
             objects: waiting.since.len(),
             since: waiting.oldest.first().map(|(since, _)| *since),
         };
-        self.context.feedback.report.behind(self.lane, backlog(&self.unwritten), backlog(&self.held_back));
+        self.context.feedback.report.set_backlog(self.lane, backlog(&self.unwritten), backlog(&self.held_back));
     }
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use futures::{StreamExt, stream};
-use holdfast_k8s_client::{FailedRequest, Pods, Watched, answered, list_all};
+use holdfast_k8s_client::{FailedRequest, Pods, Watched, list_all, with_timeout};
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::lane::Lane;
 use holdfast_k8s_objects::{Kind, static_pod};
@@ -32,17 +32,17 @@ use crate::ledger::term_ledger::Deposed;
 use crate::ledger::{Ledger, Unproposed};
 
 /// The retry delay after a proposal that failed because this replica was not the leader.
-const NOT_LED: Duration = Duration::from_secs(1);
-const AT_ONCE: usize = 16;
+const NOT_LEADER_RETRY_DELAY: Duration = Duration::from_secs(1);
+const CONCURRENT_REQUESTS_MAX: usize = 16;
 /// The most objects in one entry.
 const ENTRY_MAX: usize = 256;
 /// The time within which the kubelet recreates the mirror Pod of a running static Pod. It does so at once if it sees
 /// the deletion, and otherwise at the Pod's next sync: after its `syncFrequency` of 1 min and up to half of that
 /// (`podWorkers.completeWork`).
-pub(super) const SHOWN_AGAIN: Duration = Duration::from_mins(2);
+pub(super) const MIRROR_POD_GRACE: Duration = Duration::from_mins(2);
 
 /// The Pods of Namespaces that were listed because many of their Pods may be gone.
-struct Listed {
+struct PodLists {
     /// The ledger's revision before the lists began. They prove nothing about later changes.
     since: Revision,
     /// The UID of each Pod by its name, or why the Namespace could not be listed.
@@ -51,7 +51,7 @@ struct Listed {
 
 impl<L: Ledger> Reconciler<L> {
     /// The objects that the ledger records but the cache does not have.
-    pub(crate) fn unlisted(&self) -> Vec<Key> {
+    pub(crate) fn find_unlisted(&self) -> Vec<Key> {
         let nothing = BTreeMap::new();
         let recorded = self.ledger.read(|ledger| translate::gone(ledger.tables(), &Source::Kubernetes, &nothing));
         let keys = recorded.iter().map(|(object, _)| Key::of(object));
@@ -59,24 +59,24 @@ impl<L: Ledger> Reconciler<L> {
     }
 
     /// Queues a lane's unlisted objects for a deletion check.
-    pub fn sweep(&self, lane: Lane) {
-        let mut missing = self.unlisted();
+    pub fn queue_deletion_checks(&self, lane: Lane) {
+        let mut missing = self.find_unlisted();
         missing.retain(|key| Lane::of(key.kind) == lane);
         if !missing.is_empty() {
             info!(lane = lane.name(), objects = missing.len(), "checking whether unlisted objects were deleted");
-            self.unproven.add_all(missing);
+            self.deletion_checks.add_all(missing);
         }
     }
 
     /// Runs a lane's deletion checks, until the future is dropped.
-    pub async fn run_proofs(&self, lane: Lane) {
+    pub async fn run_deletion_checks(&self, lane: Lane) {
         loop {
-            let keys = self.unproven.of(lane).take().await;
+            let keys = self.deletion_checks.for_lane(lane).take_due().await;
             if self.release_if_gone(keys.clone()).await.is_err() {
                 // The leader session is about to end, and this future with it. Or the replica was about to hand over
                 // the leadership, and goes on leading in the same term.
-                sleep(NOT_LED).await;
-                self.unproven.of(lane).add_all(keys);
+                sleep(NOT_LEADER_RETRY_DELAY).await;
+                self.deletion_checks.for_lane(lane).add_all(keys);
             }
         }
     }
@@ -84,21 +84,22 @@ impl<L: Ledger> Reconciler<L> {
     /// Releases the addresses of the objects that are confirmed deleted. The others are queued again.
     pub(crate) async fn release_if_gone(&self, keys: Vec<Key>) -> Result<(), Deposed> {
         let listed = self.list_pods(&keys).await;
-        let objects: Vec<ObjectId> = keys.iter().flat_map(|key| self.recorded_as(key)).collect();
-        let asked = stream::iter(objects).map(|object| self.proof_of_absence(object, &listed));
-        let mut gone = asked.buffer_unordered(AT_ONCE).filter_map(std::future::ready).ready_chunks(ENTRY_MAX);
+        let objects: Vec<ObjectId> = keys.iter().flat_map(|key| self.list_object_ids(key)).collect();
+        let asked = stream::iter(objects).map(|object| self.confirm_deletion(object, &listed));
+        let mut gone =
+            asked.buffer_unordered(CONCURRENT_REQUESTS_MAX).filter_map(std::future::ready).ready_chunks(ENTRY_MAX);
         while let Some(gone) = gone.next().await {
-            self.release(gone).await?;
+            self.release_deleted(gone).await?;
         }
         Ok(())
     }
 
     /// Lists the Namespaces that have too many of these Pods to GET them by name.
-    async fn list_pods(&self, keys: &[Key]) -> Listed {
+    async fn list_pods(&self, keys: &[Key]) -> PodLists {
         let since = self.ledger.read(|ledger| ledger.tables().clock().revision);
         let mut missing = BTreeMap::<Name, usize>::new();
         for key in keys.iter().filter(|key| key.kind == Kind::Pod) {
-            if key.object().is_some_and(|object| self.ledger.recorded(&object).is_some()) {
+            if key.object().is_some_and(|object| self.ledger.recorded_uid(&object).is_some()) {
                 *missing.entry(key.namespace.clone()).or_default() += 1;
             }
         }
@@ -111,19 +112,19 @@ impl<L: Ledger> Reconciler<L> {
                 .map_err(|error| error.with_context(format!("failed to list Pods in Namespace {namespace}")));
             (namespace, found)
         });
-        Listed { since, pods: join_all(lists).await.into_iter().collect() }
+        PodLists { since, pods: join_all(lists).await.into_iter().collect() }
     }
 
     /// The ledger's record of an object that is confirmed deleted. `None` if it exists, is not recorded, or was
     /// requeued.
-    async fn proof_of_absence(&self, object: ObjectId, listed: &Listed) -> Option<Gone> {
+    async fn confirm_deletion(&self, object: ObjectId, listed: &PodLists) -> Option<Gone> {
         let key = Key::of(&object);
         let (recorded, now) = self.ledger.read(|ledger| (ledger.recorded(&object), ledger.tables().clock().revision));
         let Some((_, uid)) = recorded.filter(|(source, _)| *source == Source::Kubernetes) else {
             // Nothing is held for the object, whether it is gone or not.
-            self.objects.cache.forget_former(&key, None);
+            self.objects.cache.forget_removed_pod(&key, None);
             if self.objects.cache.get(&key).is_none() {
-                self.forget(&key);
+                self.forget_object(&key);
             }
             return None;
         };
@@ -132,7 +133,7 @@ impl<L: Ledger> Reconciler<L> {
         let (found, revision) = if let Some(pods) = listed.pods.get(&key.namespace).filter(|_| key.kind == Kind::Pod) {
             (pods.as_ref().map(|pods| pods.get(&key.name).cloned()).map_err(ToString::to_string), listed.since)
         } else {
-            let live = answered(self.objects.fetch(&key)).await.map_err(|error| error.to_string());
+            let live = with_timeout(self.objects.fetch(&key)).await.map_err(|error| error.to_string());
             (live.map(|it| it.ok().map(|live| live.uid.clone())), now)
         };
         let found = match found {
@@ -150,26 +151,26 @@ impl<L: Ledger> Reconciler<L> {
             return None;
         }
         if found.is_none() && static_pod::hash(&uid).is_some() {
-            let left = SHOWN_AGAIN.saturating_sub(self.objects.cache.note_missing(&key));
+            let left = MIRROR_POD_GRACE.saturating_sub(self.objects.cache.mark_missing(&key));
             if !left.is_zero() {
                 self.queues.reconcile.add_after(key, left);
                 return None;
             }
         }
         if found.is_none() {
-            self.forget(&key);
+            self.forget_object(&key);
         }
-        let lost = self.lost_pod(&key, |recorded| *recorded == uid).into_iter().collect();
-        if !self.lose_pods(lost).await.is_ok_and(|untold| untold.is_empty()) {
+        let lost = self.find_lost_pod(&key, |recorded| *recorded == uid).into_iter().collect();
+        if !self.record_lost_pods(lost).await.is_ok_and(|unrecorded| unrecorded.is_empty()) {
             self.queues.reconcile.retry(key);
             return None;
         }
-        if let Some((address, pod)) = self.freed_from_another(&object) {
-            self.keep(key, address, &pod);
+        if let Some((address, pod)) = self.find_address_used_by_other_ordinal(&object) {
+            self.defer_release(key, address, &pod);
             return None;
         }
         let pods_may_run = found.is_some() || is_reservation;
-        if pods_may_run && !self.has_no_unobserved_pods(&object).await {
+        if pods_may_run && !self.try_bind_unobserved_pods(&object).await {
             self.queues.reconcile.retry(key);
             return None;
         }
@@ -183,7 +184,7 @@ impl<L: Ledger> Reconciler<L> {
     }
 
     /// The ordinals that may lose their addresses with an object that is gone.
-    fn at_risk_with(&self, object: &ObjectId) -> Option<(StatefulSetId, Held)> {
+    fn find_ordinals_at_risk(&self, object: &ObjectId) -> Option<(StatefulSetId, Held)> {
         self.ledger.read(|ledger| match object {
             ObjectId::Reservation(id) => Some((id.clone(), ledger.unbound(id))),
             ObjectId::Pod(namespace, name) => ledger.bound_to(namespace, name),
@@ -193,12 +194,12 @@ impl<L: Ledger> Reconciler<L> {
 
     /// An address that would be freed with an object that is gone, and a Pod that runs with it although it is another
     /// ordinal's, as `proposals` explains.
-    fn freed_from_another(&self, object: &ObjectId) -> Option<(IpAddr, Key)> {
-        let (id, held) = self.at_risk_with(object)?;
+    fn find_address_used_by_other_ordinal(&self, object: &ObjectId) -> Option<(IpAddr, Key)> {
+        let (id, held) = self.find_ordinals_at_risk(object)?;
         let spec = self.ledger.read(|ledger| ledger.tables().reservations().get(&id)?.spec.clone());
         let spec = spec.filter(|spec| !spec.fixed.is_empty())?;
         let kept = if matches!(object, ObjectId::Reservation(_)) { 0..0 } else { spec.wanted() };
-        let used = self.objects.cache.named_and_used(&id.namespace);
+        let used = self.objects.cache.list_requested_ips_in_use(&id.namespace);
         held.iter().filter(|(ordinal, _)| !kept.contains(ordinal)).find_map(|(ordinal, addresses)| {
             let own = Key::pod(&id.namespace, &id.pod_name(*ordinal));
             let other = |address: &IpAddr| used.get(address).filter(|pod| **pod != own).cloned();
@@ -207,8 +208,10 @@ impl<L: Ledger> Reconciler<L> {
     }
 
     /// Binds Pods that may use addresses of a deleted object. Returns whether no other Pod can use them.
-    async fn has_no_unobserved_pods(&self, object: &ObjectId) -> bool {
-        let Some((id, held)) = self.at_risk_with(object).filter(|(id, _)| id.network().is_none()) else { return true };
+    async fn try_bind_unobserved_pods(&self, object: &ObjectId) -> bool {
+        let Some((id, held)) = self.find_ordinals_at_risk(object).filter(|(id, _)| id.network().is_none()) else {
+            return true;
+        };
         let namespace = id.namespace.clone();
         let unknown = self.bind_unobserved_pods(&namespace, &AddressesAtRisk::from([(id, held)])).await;
         for why in unknown.values() {
@@ -219,12 +222,12 @@ impl<L: Ledger> Reconciler<L> {
         unknown.is_empty()
     }
 
-    async fn release(&self, gone: Vec<Gone>) -> Result<(), Deposed> {
+    async fn release_deleted(&self, gone: Vec<Gone>) -> Result<(), Deposed> {
         let objects: Vec<(ObjectId, Name)> = gone.iter().map(|gone| (gone.object.clone(), gone.uid.clone())).collect();
         for (object, _) in &objects {
             info!(object = %Key::of(object), "object deleted; releasing it in the ledger");
         }
-        self.pod_checks.unbind(self.ledger.read(|ledger| {
+        self.pod_checks.record_unbinding(self.ledger.read(|ledger| {
             let bound = objects.iter().filter_map(|(object, _)| match object {
                 ObjectId::Pod(namespace, name) => ledger.bound_to(namespace, name),
                 _ => None,
@@ -244,8 +247,8 @@ impl<L: Ledger> Reconciler<L> {
                 self.queues.reconcile.retry(key);
                 continue;
             }
-            self.queues.reconcile.succeeded(&key);
-            self.objects.cache.forget_former(&key, None);
+            self.queues.reconcile.reset_backoff(&key);
+            self.objects.cache.forget_removed_pod(&key, None);
             if self.objects.cache.get(&key).is_some() {
                 // Another object of the name had to wait until this one was released.
                 self.queues.reconcile.add(key);

@@ -46,10 +46,10 @@ pub fn addresses_at_risk(ledger: &Ledger, action: &Action, changes: &[Change]) -
         }
     }
     for at in retained.into_iter().filter(exposed) {
-        let held = held(ledger, &at);
+        let held = ordinal_addresses(ledger, &at);
         at_risk.entry(at.0).or_default().entry(at.1).or_default().extend(held);
     }
-    for id in cut_short(ledger, action, changes) {
+    for id in find_partly_previewed(ledger, action, changes) {
         let unbound = ledger.unbound(&id);
         if !unbound.is_empty() {
             at_risk.entry(id).or_default().extend(unbound);
@@ -61,7 +61,7 @@ pub fn addresses_at_risk(ledger: &Ledger, action: &Action, changes: &[Change]) -
 }
 
 /// The addresses that an ordinal holds, each with its pool.
-fn held(ledger: &Ledger, (id, ordinal): &Ordinal) -> BTreeMap<IpAddr, Name> {
+fn ordinal_addresses(ledger: &Ledger, (id, ordinal): &Ordinal) -> BTreeMap<IpAddr, Name> {
     let addresses = ledger.addresses_of_ordinal(id, *ordinal).into_iter();
     let grants = ledger.tables().grants();
     addresses.filter_map(|address| Some((address, grants.get(&address)?.pool.name.clone()))).collect()
@@ -76,13 +76,13 @@ fn ordinal_of_leaving_pod(ledger: &Ledger, action: &Action) -> Option<Ordinal> {
 
 /// The reservations whose changes may be cut short. An entry makes a bounded number of changes (`entry_changes`), and
 /// later entries continue the command, so the preview shows only the first part. All of their addresses are at risk.
-fn cut_short(ledger: &Ledger, action: &Action, changes: &[Change]) -> Vec<StatefulSetId> {
+fn find_partly_previewed(ledger: &Ledger, action: &Action, changes: &[Change]) -> Vec<StatefulSetId> {
     let is_another =
         |put: &PutPool| ledger.tables().pools().get(&put.pool).is_some_and(|row| row.wanted.uid != put.uid);
     let pool = match action {
         Action::PutPool(put) | Action::Extended(Extended::Pool { put, .. }) if is_another(put) => &put.pool,
         Action::DeletePool(delete) => &delete.pool,
-        _ => return one_cut_short(ledger, action, changes).into_iter().cloned().collect(),
+        _ => return find_partly_previewed_reservation(ledger, action, changes).into_iter().cloned().collect(),
     };
     // The ledger looks at every reservation that names the pool, which counts against the bound.
     let naming: Vec<StatefulSetId> = ledger.naming(pool).cloned().collect();
@@ -94,7 +94,11 @@ fn cut_short(ledger: &Ledger, action: &Action, changes: &[Change]) -> Vec<Statef
 }
 
 /// The same for an action on one reservation.
-fn one_cut_short<'a>(ledger: &Ledger, action: &'a Action, changes: &[Change]) -> Option<&'a StatefulSetId> {
+fn find_partly_previewed_reservation<'a>(
+    ledger: &Ledger,
+    action: &'a Action,
+    changes: &[Change],
+) -> Option<&'a StatefulSetId> {
     let id = match action {
         Action::ReleaseReservation(release) => &release.id,
         Action::Reserve(reserve) => {

@@ -24,81 +24,82 @@ pub struct Desired {
     /// The next action.
     pub action: Action,
     /// The remaining actions, for its networks.
-    pub further: VecDeque<Action>,
+    pub remaining: VecDeque<Action>,
     /// The object's invalid annotations. The last accepted values apply instead.
-    pub unread: Vec<FieldProblem>,
+    pub invalid_annotations: Vec<FieldProblem>,
 }
 
 impl Desired {
     /// `None` if there are no actions.
-    fn of(
+    fn from_actions(
         key: Key,
         live: Option<Arc<Live>>,
         actions: impl IntoIterator<Item = Action>,
         unread: Vec<FieldProblem>,
     ) -> Option<Desired> {
         let mut further: VecDeque<Action> = actions.into_iter().collect();
-        Some(Desired { key, live, action: further.pop_front()?, further, unread })
+        Some(Desired { key, live, action: further.pop_front()?, remaining: further, invalid_annotations: unread })
     }
 
     /// Moves to the next action. Returns whether there is one.
     pub fn advance(&mut self) -> bool {
-        self.further.pop_front().map(|next| self.action = next).is_some()
+        self.remaining.pop_front().map(|next| self.action = next).is_some()
     }
 }
 
 /// The number of objects between two yields to the runtime.
-const YIELD: usize = 256;
+const YIELD_EVERY: usize = 256;
 
 impl<L: Ledger> Reconciler<L> {
     /// Returns the deleted Pods that may still run, which the ledger must record first, and the objects' actions in
     /// proposal order.
     ///
     /// Objects that are neither cached nor known to be deleted are queued for a deletion check.
-    pub(super) async fn asked(&self, keys: Vec<Key>) -> (Vec<LosePod>, Vec<Desired>) {
-        let mut asked = Vec::new();
+    pub(super) async fn compute_desired(&self, keys: Vec<Key>) -> (Vec<LosePod>, Vec<Desired>) {
+        let mut desired = Vec::new();
         let mut lost = Vec::new();
         let mut unproven = Vec::new();
         for (at, key) in keys.into_iter().enumerate() {
-            if at % YIELD == YIELD - 1 {
+            if at % YIELD_EVERY == YIELD_EVERY - 1 {
                 tokio::task::yield_now().await;
             }
-            let (asked_before, looked_at) = (asked.len(), key.clone());
+            let (count_before, looked_at) = (desired.len(), key.clone());
             match self.objects.cache.get(&key) {
-                Some(live) if self.is_behind(&key, &live) => unproven.push(key),
+                Some(live) if self.is_cache_stale(&key, &live) => unproven.push(key),
                 Some(live) => {
                     // Another Pod has taken the name of the one that the ledger knows.
-                    lost.extend(self.lost_pod(&key, |recorded| *recorded != live.uid));
-                    asked.extend(self.asked_by(key, &live));
+                    lost.extend(self.find_lost_pod(&key, |recorded| *recorded != live.uid));
+                    desired.extend(self.compute_desired_for(key, &live));
                 }
-                None => match (key.object(), self.objects.cache.deleted(&key)) {
+                None => match (key.object(), self.objects.cache.deleted_uid(&key)) {
                     (Some(_), Some(uid)) => {
-                        let objects = self.recorded_as(&key);
-                        lost.extend(self.lost_pod(&key, |recorded| *recorded == uid));
-                        self.forget(&key);
+                        let objects = self.list_object_ids(&key);
+                        lost.extend(self.find_lost_pod(&key, |recorded| *recorded == uid));
+                        self.forget_object(&key);
                         // The ledger may hold something for an earlier object of the name, whose deletion no watch
                         // showed.
-                        if objects.iter().filter_map(|it| self.ledger.recorded(it)).any(|recorded| recorded != uid) {
+                        if objects.iter().filter_map(|it| self.ledger.recorded_uid(it)).any(|recorded| recorded != uid)
+                        {
                             unproven.push(key.clone());
                         }
-                        let deletions = objects.into_iter().map(|object| deletion(object, uid.clone()));
-                        asked.extend(Desired::of(key, None, deletions, Vec::new()));
+                        let deletions = objects.into_iter().map(|object| build_deletion(object, uid.clone()));
+                        desired.extend(Desired::from_actions(key, None, deletions, Vec::new()));
                     }
                     (Some(_), None) => unproven.push(key),
-                    (None, _) => self.forget(&key),
+                    (None, _) => self.forget_object(&key),
                 },
             }
-            if asked.len() == asked_before {
-                self.pod_checks.forget_answer(&looked_at);
+            if desired.len() == count_before {
+                self.pod_checks.discard_result(&looked_at);
             }
         }
-        self.unproven.add_all(unproven);
-        asked.sort_by_cached_key(|asked| order(asked, self.follows_its_set(asked)));
-        (lost, asked)
+        self.deletion_checks.add_all(unproven);
+        desired.sort_by_cached_key(|desired| proposal_order(desired, self.has_newer_template(desired)));
+        (lost, desired)
     }
 
     /// The IDs under which the ledger may record an object. A StatefulSet has another reservation on each network.
-    pub(super) fn recorded_as(&self, key: &Key) -> Vec<ObjectId> {
+    pub(super) fn list_object_ids(&self, key: &Key) -> Vec<ObjectId> {
         let mut objects = Vec::from_iter(key.object());
         if let Some(ObjectId::Reservation(id)) = key.object() {
             let all = self.ledger.read(|ledger| ledger.reservations_of(&id));
@@ -108,22 +109,23 @@ impl<L: Ledger> Reconciler<L> {
     }
 
     /// Whether the ledger may know a newer Pod of this name than the cache.
-    fn is_behind(&self, key: &Key, live: &Live) -> bool {
+    fn is_cache_stale(&self, key: &Key, live: &Live) -> bool {
         if key.kind != Kind::Pod {
             return false;
         }
-        let recorded = key.object().and_then(|object| self.ledger.recorded(&object));
+        let recorded = key.object().and_then(|object| self.ledger.recorded_uid(&object));
         let other = recorded.filter(|recorded| *recorded != live.uid);
-        let behind = other.is_some_and(|uid| self.ahead.contains(key, &uid) || self.holds_itself(key, &uid));
+        let behind =
+            other.is_some_and(|uid| self.unobserved_pods.contains(key, &uid) || self.has_own_grants(key, &uid));
         if !behind {
-            self.ahead.remove(key);
+            self.unobserved_pods.remove(key);
         }
         behind
     }
 
     /// Whether a Pod holds addresses outside reservations. An Attach grants these even if no watch has shown the Pod,
     /// so another Pod of its name in the cache may be the older one.
-    fn holds_itself(&self, key: &Key, uid: &Name) -> bool {
+    fn has_own_grants(&self, key: &Key, uid: &Name) -> bool {
         if key.kind != Kind::Pod {
             return false;
         }
@@ -132,37 +134,38 @@ impl<L: Ledger> Reconciler<L> {
 
     /// Whether a Pod requests fixed addresses other than its ordinal's: its template is newer than the ledger's. If it
     /// were bound first, it would seem to use the address that its StatefulSet releases next.
-    fn follows_its_set(&self, asked: &Desired) -> bool {
+    fn has_newer_template(&self, desired: &Desired) -> bool {
         let Action::Grant(Grant { owner: Owner::Pod(PodOwner { ordinal: Some((id, ordinal)), .. }), .. }) =
-            &asked.action
+            &desired.action
         else {
             return false;
         };
         let held = self.ledger.read(|ledger| ledger.addresses_of_ordinal(id, *ordinal));
-        let object = asked.live.as_ref().and_then(|live| live.object.as_ref().ok());
+        let object = desired.live.as_ref().and_then(|live| live.object.as_ref().ok());
         !held.is_empty() && object.is_some_and(|pod| translate::names_others(pod, |address| held.contains(address)))
     }
 
     /// Whether a Pod must be proposed after its StatefulSet, whose command is waiting for a Pod lookup.
-    pub(super) fn waits_for_its_set(&self, asked: &Desired) -> bool {
-        let Action::Grant(Grant { owner: Owner::Pod(PodOwner { ordinal: Some((id, _)), .. }), .. }) = &asked.action
+    pub(super) fn is_waiting_for_stateful_set(&self, desired: &Desired) -> bool {
+        let Action::Grant(Grant { owner: Owner::Pod(PodOwner { ordinal: Some((id, _)), .. }), .. }) = &desired.action
         else {
             return false;
         };
-        self.pod_checks.has_question(&Key::stateful_set(id)) && self.follows_its_set(asked)
+        self.pod_checks.has_lookup(&Key::stateful_set(id)) && self.has_newer_template(desired)
     }
 
-    fn asked_by(&self, key: Key, live: &Arc<Live>) -> Option<Desired> {
-        let (actions, unread) = self.action(&key, live).unwrap_or_default();
-        let actions = self.import(live).into_iter().chain(actions);
-        if let Some(asked) = Desired::of(key.clone(), Some(live.clone()), actions, unread) {
-            return Some(asked);
+    fn compute_desired_for(&self, key: Key, live: &Arc<Live>) -> Option<Desired> {
+        let (actions, unread) = self.translate_object(&key, live).unwrap_or_default();
+        let actions = self.build_import_action(live).into_iter().chain(actions);
+        if let Some(desired) = Desired::from_actions(key.clone(), Some(live.clone()), actions, unread) {
+            return Some(desired);
         }
         // The object may have taken the name of one that is gone, and for which the ledger still holds something.
         let object = key.object()?;
         // An Attach may have been applied since `is_cache_stale` ran. The feed then queues the Pod again.
-        let gone = self.ledger.recorded(&object).filter(|uid| *uid != live.uid && !self.holds_itself(&key, uid))?;
-        Desired::of(key, None, [deletion(object, gone)], Vec::new())
+        let gone =
+            self.ledger.recorded_uid(&object).filter(|uid| *uid != live.uid && !self.has_own_grants(&key, uid))?;
+        Desired::from_actions(key, None, [build_deletion(object, gone)], Vec::new())
     }
 
     /// Drops the addresses from a bind on a network that the Pod is not attached to, and cannot have from another IPAM.
@@ -174,7 +177,7 @@ impl<L: Ledger> Reconciler<L> {
             return grant;
         }
         let started_on = pod.spec.node_name.as_ref().filter(|_| !pod.status.pod_ips.is_empty());
-        let believed = self.ledger.read(|ledger| {
+        let verified = self.ledger.read(|ledger| {
             let has_other_ipam = || {
                 started_on.is_some_and(|node| {
                     let mut here = ledger.tables().attachments_on(node);
@@ -187,7 +190,7 @@ impl<L: Ledger> Reconciler<L> {
             });
             shown.collect::<Vec<_>>()
         });
-        grant.addresses = believed;
+        grant.addresses = verified;
         grant
     }
 
@@ -209,21 +212,21 @@ impl<L: Ledger> Reconciler<L> {
 
     /// Whether a Pod holds addresses although it is being deleted and its Node is fenced. No kubelet is left to finish
     /// the deletion, and its replacement may need the same address. Attachments keep the addresses until they end.
-    fn is_fenced_off(&self, key: &Key, live: &Live) -> bool {
-        self.ends_on_fenced_node(live)
+    fn has_grants_on_fenced_node(&self, key: &Key, live: &Live) -> bool {
+        self.is_terminating_on_fenced_node(live)
             && !self.ledger.read(|ledger| ledger.is_bound(&live.uid))
-            && self.holds_itself(key, &live.uid)
+            && self.has_own_grants(key, &live.uid)
     }
 
     /// Whether a Pod is being deleted, and its Node is fenced.
-    pub(super) fn ends_on_fenced_node(&self, live: &Live) -> bool {
+    pub(super) fn is_terminating_on_fenced_node(&self, live: &Live) -> bool {
         let Ok(Object::Pod(pod)) = &live.object else { return false };
         let node = pod.spec.node_name.as_ref().filter(|_| pod.metadata.deletion_timestamp.is_some());
         node.is_some_and(|node| self.ledger.read(|it| it.tables().nodes().get(node).is_some_and(|row| row.fenced)))
     }
 
     /// An object's actions and invalid annotations. An object that cannot be parsed or translated is refused.
-    fn action(&self, key: &Key, live: &Live) -> Option<(Vec<Action>, Vec<FieldProblem>)> {
+    fn translate_object(&self, key: &Key, live: &Live) -> Option<(Vec<Action>, Vec<FieldProblem>)> {
         let object = match &live.object {
             Ok(object) => object,
             Err(problem) => {
@@ -241,12 +244,12 @@ impl<L: Ledger> Reconciler<L> {
             }
         };
         for warning in translated.warnings {
-            self.warn(key, live, warning.reason, warning.text);
+            self.emit_warning(key, live, warning.reason, warning.text);
         }
         let action = match (translated.action, object) {
             (Some(Action::PutNode(mut put)), Object::Node(node)) => {
                 let before = self.ledger.read(|ledger| ledger.tables().nodes().get(&put.name).map(|row| row.ready));
-                let (ready, again) = self.readiness.of(node, before, Timestamp::now());
+                let (ready, again) = self.readiness.evaluate(node, before, Timestamp::now());
                 if let Some(delay) = again {
                     self.queues.reconcile.add_after(key.clone(), delay);
                 }
@@ -261,15 +264,15 @@ impl<L: Ledger> Reconciler<L> {
                     }
                 });
                 for warning in self.ledger.read(|ledger| translate::shared_with(ledger.tables(), &put)) {
-                    self.warn(key, live, warning.reason, warning.text);
+                    self.emit_warning(key, live, warning.reason, warning.text);
                 }
                 Some(Action::PutEgress(put))
             }
             (Some(action), _) => Some(action),
             (None, _) => {
-                self.accept(key);
-                self.is_fenced_off(key, live)
-                    .then(|| deletion(ObjectId::Pod(key.namespace.clone(), key.name.clone()), live.uid.clone()))
+                self.clear_refusal(key);
+                self.has_grants_on_fenced_node(key, live)
+                    .then(|| build_deletion(ObjectId::Pod(key.namespace.clone(), key.name.clone()), live.uid.clone()))
             }
         };
         let in_force = self.ledger.read(|ledger| ledger.tables().clock().rules);
@@ -284,17 +287,17 @@ impl<L: Ledger> Reconciler<L> {
     }
 }
 
-fn deletion(object: ObjectId, uid: Name) -> Action {
+fn build_deletion(object: ObjectId, uid: Name) -> Action {
     translate::deletions(&[(object, uid)], &Source::Kubernetes, None).swap_remove(0).action
 }
 
 /// Objects go kind by kind, and within a kind in the order of their creation. Pods that follow their StatefulSets go
 /// right after these. Deletions go last and kind by kind in the opposite order, Egresses first and pools last.
-fn order(asked: &Desired, follows_its_set: bool) -> (bool, i64, Option<Timestamp>, Key) {
-    let is_deletion = asked.live.is_none();
-    let kind = if follows_its_set { Kind::StatefulSet as i64 * 2 + 1 } else { asked.key.kind as i64 * 2 };
-    let created = asked.live.as_ref().and_then(|live| live.object.as_ref().ok()?.metadata().creation_timestamp);
-    (is_deletion, if is_deletion { -kind } else { kind }, created, asked.key.clone())
+fn proposal_order(desired: &Desired, has_newer_template: bool) -> (bool, i64, Option<Timestamp>, Key) {
+    let is_deletion = desired.live.is_none();
+    let kind = if has_newer_template { Kind::StatefulSet as i64 * 2 + 1 } else { desired.key.kind as i64 * 2 };
+    let created = desired.live.as_ref().and_then(|live| live.object.as_ref().ok()?.metadata().creation_timestamp);
+    (is_deletion, if is_deletion { -kind } else { kind }, created, desired.key.clone())
 }
 
 /// The variants of [`Kind`] are in the order in which the ledger must learn of objects.

@@ -14,17 +14,17 @@ use crate::ledger::Ledger;
 /// The most addresses of one Pod. Its author can write any number into its annotation.
 const PER_POD_MAX: usize = 32;
 
-fn imports(pool: &Live) -> bool {
+fn is_import_enabled(pool: &Live) -> bool {
     let Ok(Object::IpPool(pool)) = &pool.object else { return false };
     pool.metadata.annotations.get(annotations::IMPORT).is_some_and(|value| value == "true")
 }
 
 impl<L: Ledger> Reconciler<L> {
     /// The action that grants a Pod the free addresses that it reports.
-    pub(super) fn import(&self, live: &Live) -> Option<Action> {
+    pub(super) fn build_import_action(&self, live: &Live) -> Option<Action> {
         let Ok(Object::Pod(pod)) = &live.object else { return None };
         let mut items = Vec::new();
-        for shown in pod.shown_addresses().into_iter().take(PER_POD_MAX).filter(|_| !translate::pod_is_gone(pod)) {
+        for shown in pod.reported_addresses().into_iter().take(PER_POD_MAX).filter(|_| !translate::pod_is_gone(pod)) {
             let pool = self.ledger.read(|ledger| {
                 let tables = ledger.tables();
                 let is_standalone = tables.adoption().is_some_and(|row| row.mode == Mode::Standalone);
@@ -33,7 +33,7 @@ impl<L: Ledger> Reconciler<L> {
                 ledger.pool_with(shown.address).filter(|pool| may && pool.kind == PoolKind::IpPool).cloned()
             });
             let Some(pool) = pool else { continue };
-            if self.objects.cache.get(&Key::pool(&pool)).is_some_and(|pool| imports(&pool)) {
+            if self.objects.cache.get(&Key::pool(&pool)).is_some_and(|pool| is_import_enabled(&pool)) {
                 let owner = PodOwner {
                     namespace: pod.metadata.namespace(),
                     name: pod.metadata.name.clone(),
@@ -54,12 +54,12 @@ impl<L: Ledger> Reconciler<L> {
             items.truncate(PER_POD_MAX.saturating_sub(held));
         }
         // Such a Pod still reports the addresses that the fence has freed.
-        (!items.is_empty() && !self.ends_on_fenced_node(live)).then_some(Action::Adopt(Adopt::Held(items)))
+        (!items.is_empty() && !self.is_terminating_on_fenced_node(live)).then_some(Action::Adopt(Adopt::Held(items)))
     }
 
     /// Queues all Pods once the ledger has an importing pool, and again when its ranges or the cluster version change.
-    pub(super) fn import_into(&self, key: &Key, pool: &Live) {
-        if !imports(pool) {
+    pub(super) fn queue_pods_for_import(&self, key: &Key, pool: &Live) {
+        if !is_import_enabled(pool) {
             return self.importing.remove(key);
         }
         let version = self.ledger.read(|ledger| ledger.tables().clock().rules);

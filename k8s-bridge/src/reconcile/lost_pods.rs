@@ -22,13 +22,13 @@ const ENTRY_MAX: usize = 256;
 impl<L: Ledger> Reconciler<L> {
     /// The command for the Pod that the ledger records under `key`. `None` unless `is_gone` confirms the deletion of
     /// its UID and its containers may still run.
-    pub(super) fn lost_pod(&self, key: &Key, is_gone: impl FnOnce(&Name) -> bool) -> Option<LosePod> {
-        let uid = self.ledger.recorded(&key.object().filter(|_| key.kind == Kind::Pod)?).filter(is_gone)?;
-        let Remains { node, grace } = self.objects.cache.remains(key, &uid)?;
+    pub(super) fn find_lost_pod(&self, key: &Key, is_gone: impl FnOnce(&Name) -> bool) -> Option<LosePod> {
+        let uid = self.ledger.recorded_uid(&key.object().filter(|_| key.kind == Kind::Pod)?).filter(is_gone)?;
+        let Remains { node, grace } = self.objects.cache.pod_remains(key, &uid)?;
         // The ledger treats an unknown Node as deleted, and may not know this one yet.
         let node = node.filter(|node| {
             let node = Key::cluster(Kind::Node, node.clone());
-            let is_known = node.object().is_some_and(|node| self.ledger.recorded(&node).is_some());
+            let is_known = node.object().is_some_and(|node| self.ledger.recorded_uid(&node).is_some());
             is_known || self.objects.cache.get(&node).is_none()
         });
         Some(LosePod { namespace: key.namespace.clone(), name: key.name.clone(), uid, node, grace })
@@ -36,30 +36,30 @@ impl<L: Ledger> Reconciler<L> {
 
     /// Whether the ledger has the current state of the Nodes, which decides how long it keeps the addresses of lost
     /// Pods. Mode `antrea` watches no Nodes, and keeps none.
-    fn knows_nodes(&self) -> bool {
+    fn are_nodes_synced(&self) -> bool {
         self.feedback
             .report
             .change(|state| state.lanes.get(&Lane::Placement).is_none_or(|placement| placement.phase == Phase::Working))
     }
 
     /// Records lost Pods in the ledger. Returns and requeues the failed ones, whose addresses must not be freed yet.
-    pub(super) async fn lose_pods(&self, lost: Vec<LosePod>) -> Result<BTreeSet<Key>, Deposed> {
-        if !self.knows_nodes() {
-            let untold: BTreeSet<Key> = lost.iter().map(|it| Key::pod(&it.namespace, &it.name)).collect();
-            for key in &untold {
+    pub(super) async fn record_lost_pods(&self, lost: Vec<LosePod>) -> Result<BTreeSet<Key>, Deposed> {
+        if !self.are_nodes_synced() {
+            let unrecorded: BTreeSet<Key> = lost.iter().map(|it| Key::pod(&it.namespace, &it.name)).collect();
+            for key in &unrecorded {
                 self.queues.reconcile.retry(key.clone());
             }
-            return Ok(untold);
+            return Ok(unrecorded);
         }
-        let mut untold = BTreeSet::new();
+        let mut unrecorded = BTreeSet::new();
         let mut news = Vec::new();
         for lose in lost.into_iter().map(Action::LosePod) {
-            if !self.ledger.has(&lose).await {
+            if !self.ledger.is_applied(&lose).await {
                 news.push(lose);
             }
         }
         for entry in news.chunks(ENTRY_MAX) {
-            let keys = entry.iter().filter_map(key_of);
+            let keys = entry.iter().filter_map(lost_pod_key);
             match self.ledger.propose(entry.to_vec()).await {
                 Ok(outcomes) => {
                     for (pod, outcome) in keys.zip(outcomes) {
@@ -67,7 +67,7 @@ impl<L: Ledger> Reconciler<L> {
                             Ok(_) => info!(object = %pod, "Pod deleted, but its containers may still be running"),
                             Err(rejection) => {
                                 self.feedback.report.failed(&format_args!("{pod}: {rejection}"));
-                                untold.insert(pod);
+                                unrecorded.insert(pod);
                             }
                         }
                     }
@@ -76,18 +76,18 @@ impl<L: Ledger> Reconciler<L> {
                 Err(Unproposed::Again(why) | Unproposed::TooLarge(why)) => {
                     warn!(why, pods = entry.len(), "failed to record deleted Pods that may still be running; retrying");
                     self.feedback.report.failed(&why);
-                    untold.extend(keys);
+                    unrecorded.extend(keys);
                 }
             }
         }
-        for key in &untold {
+        for key in &unrecorded {
             self.queues.reconcile.retry(key.clone());
         }
-        Ok(untold)
+        Ok(unrecorded)
     }
 }
 
-fn key_of(action: &Action) -> Option<Key> {
+fn lost_pod_key(action: &Action) -> Option<Key> {
     let Action::LosePod(lose) = action else { return None };
     Some(Key::pod(&lose.namespace, &lose.name))
 }

@@ -13,8 +13,8 @@ impl<L: Ledger> Reconciler<L> {
     /// pass blocks only on the ledger, never on the API server.
     pub async fn run(&self, lane: Lane) {
         loop {
-            let keys = self.queues.reconcile.of(lane).take().await;
-            if self.pass(keys).await.is_err() {
+            let keys = self.queues.reconcile.for_lane(lane).take_due().await;
+            if self.reconcile_keys(keys).await.is_err() {
                 return;
             }
         }
@@ -22,25 +22,25 @@ impl<L: Ledger> Reconciler<L> {
 
     /// Reconciles the keys that are due in a lane now, if any.
     pub async fn run_once(&self, lane: Lane) -> Result<(), Deposed> {
-        let queue = self.queues.reconcile.of(lane);
-        if queue.due() == 0 { Ok(()) } else { self.pass(queue.take().await).await }
+        let queue = self.queues.reconcile.for_lane(lane);
+        if queue.due_count() == 0 { Ok(()) } else { self.reconcile_keys(queue.take_due().await).await }
     }
 
     /// Proposes the actions of these objects. A command that may free addresses in use is left to a later pass, after
     /// its Pods have been looked up in the API server.
-    pub async fn pass(&self, keys: Vec<Key>) -> Result<(), Deposed> {
+    pub async fn reconcile_keys(&self, keys: Vec<Key>) -> Result<(), Deposed> {
         let began = Instant::now();
-        let (lost, mut asked) = self.asked(keys).await;
-        let untold = self.lose_pods(lost).await?;
-        asked.retain(|asked| !untold.contains(&asked.key));
-        let mut asked = asked.into_iter().peekable();
+        let (lost, mut desired) = self.compute_desired(keys).await;
+        let unrecorded = self.record_lost_pods(lost).await?;
+        desired.retain(|desired| !unrecorded.contains(&desired.key));
+        let mut desired = desired.into_iter().peekable();
         // Each kind is proposed by itself, because the addresses that one kind puts at risk depend on the outcomes of
         // the kinds before it. Deletions are proposed by themselves, because a ledger whose disks are nearly full
         // refuses an entry that takes addresses, and still accepts one that only deletes.
-        while let Some(first) = asked.next() {
+        while let Some(first) = desired.next() {
             let (is_deletion, kind) = (first.live.is_none(), first.key.kind);
             let mut step = vec![first];
-            while let Some(next) = asked.next_if(|next| (next.live.is_none(), next.key.kind) == (is_deletion, kind)) {
+            while let Some(next) = desired.next_if(|next| (next.live.is_none(), next.key.kind) == (is_deletion, kind)) {
                 step.push(next);
             }
             self.propose(step).await?;

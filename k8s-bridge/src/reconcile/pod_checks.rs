@@ -18,20 +18,20 @@ use super::addresses_at_risk::AddressesAtRisk;
 pub type Ordinal = (StatefulSetId, u32);
 
 /// The error of each StatefulSet whose Pod lookup failed.
-pub type Unknown = BTreeMap<StatefulSetId, String>;
+pub type LookupErrors = BTreeMap<StatefulSetId, String>;
 
 /// The Pod lookups of one leader session.
 #[derive(Debug, Default)]
 pub struct PodChecks {
     state: Mutex<State>,
-    asked: Notify,
+    requested: Notify,
 }
 
 #[derive(Debug, Default)]
 struct State {
     /// A logical clock that orders lookups and unbindings.
     clock: u64,
-    questions: BTreeMap<Key, Question>,
+    lookups: BTreeMap<Key, Lookup>,
     /// The pending check of each Namespace.
     due: BTreeMap<Name, Check>,
     /// The Namespaces with a check in progress. Lookups that arrive meanwhile are batched into the next one.
@@ -42,7 +42,7 @@ struct State {
 
 /// The lookup that must complete before an object's command is proposed.
 #[derive(Debug)]
-struct Question {
+struct Lookup {
     ordinals: BTreeSet<Ordinal>,
     /// The logical time of the request.
     at: u64,
@@ -66,19 +66,19 @@ pub struct Check {
 
 /// The objects whose lookups have finished.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Closed {
+pub struct FinishedLookups {
     /// All of their Pods were looked up.
-    pub answered: Vec<Key>,
+    pub succeeded: Vec<Key>,
     /// The lookup failed with this error, and must be requested again.
-    pub unknown: Vec<(Key, String)>,
+    pub failed: Vec<(Key, String)>,
 }
 
 impl PodChecks {
     /// Requests a lookup of the Pods of these ordinals. An object has one lookup at a time: if one is pending, the
     /// object is reconciled again after it anyway.
-    pub fn ask(&self, key: &Key, at_risk: AddressesAtRisk) {
+    pub fn request_lookup(&self, key: &Key, at_risk: AddressesAtRisk) {
         let mut state = self.state.lock();
-        if state.questions.contains_key(key) {
+        if state.lookups.contains_key(key) {
             return;
         }
         state.clock += 1;
@@ -97,47 +97,47 @@ impl PodChecks {
             check.objects.insert(key.clone());
             namespaces.insert(namespace);
         }
-        let question = Question { ordinals, at, open: namespaces.len(), unknown: None };
-        state.questions.insert(key.clone(), question);
+        let lookup = Lookup { ordinals, at, open: namespaces.len(), unknown: None };
+        state.lookups.insert(key.clone(), lookup);
         drop(state);
-        self.asked.notify_one();
+        self.requested.notify_one();
     }
 
-    pub fn has_question(&self, key: &Key) -> bool {
-        self.state.lock().questions.contains_key(key)
+    pub fn has_lookup(&self, key: &Key) -> bool {
+        self.state.lock().lookups.contains_key(key)
     }
 
     /// Consumes the object's result, and returns whether it covers all of these ordinals.
     ///
     /// It does not cover an ordinal that has lost its Pod since the request: the Pod's successor may run already.
-    pub fn is_answered(&self, key: &Key, at_risk: &AddressesAtRisk) -> bool {
+    pub fn consume_result(&self, key: &Key, at_risk: &AddressesAtRisk) -> bool {
         let mut state = self.state.lock();
-        let answered = match state.questions.get(key) {
-            Some(question) if question.open == 0 => state.questions.remove(key),
+        let answered = match state.lookups.get(key) {
+            Some(lookup) if lookup.open == 0 => state.lookups.remove(key),
             _ => None,
         };
         let is_known = |ordinal: &Ordinal| {
-            answered.as_ref().is_some_and(|question| {
+            answered.as_ref().is_some_and(|lookup| {
                 let unbound = state.unbound.get(ordinal);
-                question.ordinals.contains(ordinal) && unbound.is_none_or(|at| *at < question.at)
+                lookup.ordinals.contains(ordinal) && unbound.is_none_or(|at| *at < lookup.at)
             })
         };
         let all_known = ordinals(at_risk).all(|ordinal| is_known(&ordinal));
-        if state.questions.is_empty() {
+        if state.lookups.is_empty() {
             state.unbound.clear();
         }
         all_known
     }
 
     /// Drops the result of an object that no longer has an action.
-    pub fn forget_answer(&self, key: &Key) {
-        self.is_answered(key, &AddressesAtRisk::new());
+    pub fn discard_result(&self, key: &Key) {
+        self.consume_result(key, &AddressesAtRisk::new());
     }
 
     /// Notes ordinals that are about to lose their Pods.
-    pub fn unbind(&self, ordinals: impl IntoIterator<Item = Ordinal>) {
+    pub fn record_unbinding(&self, ordinals: impl IntoIterator<Item = Ordinal>) {
         let mut state = self.state.lock();
-        if state.questions.is_empty() {
+        if state.lookups.is_empty() {
             return;
         }
         state.clock += 1;
@@ -146,12 +146,12 @@ impl PodChecks {
     }
 
     /// Waits for a pending check in a Namespace that has none in progress.
-    pub async fn next(&self) -> Check {
+    pub async fn next_check(&self) -> Check {
         loop {
             if let Some(check) = self.take_due() {
                 return check;
             }
-            self.asked.notified().await;
+            self.requested.notified().await;
         }
     }
 
@@ -165,26 +165,26 @@ impl PodChecks {
     }
 
     /// Finishes a check. `unknown` has the StatefulSets whose lookup failed.
-    pub fn end(&self, check: Check, unknown: &Unknown) -> Closed {
+    pub fn finish_check(&self, check: Check, unknown: &LookupErrors) -> FinishedLookups {
         let mut state = self.state.lock();
         state.running.remove(&check.namespace);
-        let mut closed = Closed::default();
+        let mut closed = FinishedLookups::default();
         for key in check.objects {
-            let Some(question) = state.questions.get_mut(&key) else { continue };
-            question.open -= 1;
+            let Some(lookup) = state.lookups.get_mut(&key) else { continue };
+            lookup.open -= 1;
             let why = unknown.iter().find(|(id, _)| {
                 let first = ((*id).clone(), 0);
-                question.ordinals.range(first..).next().is_some_and(|(next, _)| next == *id)
+                lookup.ordinals.range(first..).next().is_some_and(|(next, _)| next == *id)
             });
-            question.unknown = question.unknown.take().or_else(|| why.map(|(_, why)| why.clone()));
-            if question.open > 0 {
+            lookup.unknown = lookup.unknown.take().or_else(|| why.map(|(_, why)| why.clone()));
+            if lookup.open > 0 {
                 continue;
             }
-            match question.unknown.take() {
-                None => closed.answered.push(key),
+            match lookup.unknown.take() {
+                None => closed.succeeded.push(key),
                 Some(why) => {
-                    state.questions.remove(&key);
-                    closed.unknown.push((key, why));
+                    state.lookups.remove(&key);
+                    closed.failed.push((key, why));
                 }
             }
         }
@@ -219,13 +219,13 @@ mod tests {
     #[test]
     fn lookups_in_a_namespace_are_batched_while_another_runs() {
         let checks = PodChecks::default();
-        checks.ask(&pool("a"), at_risk(&["x"], &[0]));
+        checks.request_lookup(&pool("a"), at_risk(&["x"], &[0]));
         let first = checks.take_due().expect("it is due");
-        checks.ask(&pool("b"), at_risk(&["x"], &[1]));
-        checks.ask(&pool("c"), at_risk(&["x", "y"], &[2]));
+        checks.request_lookup(&pool("b"), at_risk(&["x"], &[1]));
+        checks.request_lookup(&pool("c"), at_risk(&["x", "y"], &[2]));
         assert_eq!(&*checks.take_due().expect("another Namespace").namespace, "y");
         assert!(checks.take_due().is_none(), "a Namespace is asked for once at a time");
-        assert_eq!(checks.end(first, &Unknown::new()).answered, [pool("a")]);
+        assert_eq!(checks.finish_check(first, &LookupErrors::new()).succeeded, [pool("a")]);
         let second = checks.take_due().expect("it is due");
         assert_eq!(second.at_risk, at_risk(&["x"], &[1, 2]));
     }
@@ -233,30 +233,30 @@ mod tests {
     #[test]
     fn an_object_waits_for_all_of_its_namespaces() {
         let checks = PodChecks::default();
-        checks.ask(&pool("a"), at_risk(&["x", "y"], &[0]));
+        checks.request_lookup(&pool("a"), at_risk(&["x", "y"], &[0]));
         let (x, y) = (checks.take_due().expect("x"), checks.take_due().expect("y"));
-        let unknown = Unknown::from([(set("x"), "no answer".to_owned())]);
-        assert_eq!(checks.end(x, &unknown), Closed::default());
-        assert!(!checks.is_answered(&pool("a"), &at_risk(&["x"], &[0])));
-        assert_eq!(checks.end(y, &Unknown::new()).unknown, [(pool("a"), "no answer".to_owned())]);
-        assert!(!checks.is_answered(&pool("a"), &at_risk(&["y"], &[0])), "it has to ask again");
+        let unknown = LookupErrors::from([(set("x"), "no answer".to_owned())]);
+        assert_eq!(checks.finish_check(x, &unknown), FinishedLookups::default());
+        assert!(!checks.consume_result(&pool("a"), &at_risk(&["x"], &[0])));
+        assert_eq!(checks.finish_check(y, &LookupErrors::new()).failed, [(pool("a"), "no answer".to_owned())]);
+        assert!(!checks.consume_result(&pool("a"), &at_risk(&["y"], &[0])), "it has to ask again");
     }
 
     #[test]
     fn a_result_counts_once_and_only_for_ordinals_that_kept_their_state() {
         let checks = PodChecks::default();
         // The other lookup stays pending, so all unbindings are recorded.
-        checks.ask(&pool("other"), at_risk(&["y"], &[0]));
+        checks.request_lookup(&pool("other"), at_risk(&["y"], &[0]));
         let other = checks.take_due().expect("it is due");
         for (ordinals, known) in [(&[0, 3][..], true), (&[1], false), (&[0, 2], false), (&[], true)] {
-            checks.unbind([(set("x"), 3)]);
-            checks.ask(&pool("a"), at_risk(&["x"], &[0, 1, 3]));
+            checks.record_unbinding([(set("x"), 3)]);
+            checks.request_lookup(&pool("a"), at_risk(&["x"], &[0, 1, 3]));
             let check = checks.take_due().expect("it is due");
-            checks.unbind([(set("x"), 1)]);
-            checks.end(check, &Unknown::new());
-            assert_eq!(checks.is_answered(&pool("a"), &at_risk(&["x"], ordinals)), known, "{ordinals:?}");
-            assert!(!checks.is_answered(&pool("a"), &at_risk(&["x"], &[0])), "the answer is used up");
+            checks.record_unbinding([(set("x"), 1)]);
+            checks.finish_check(check, &LookupErrors::new());
+            assert_eq!(checks.consume_result(&pool("a"), &at_risk(&["x"], ordinals)), known, "{ordinals:?}");
+            assert!(!checks.consume_result(&pool("a"), &at_risk(&["x"], &[0])), "the answer is used up");
         }
-        checks.end(other, &Unknown::new());
+        checks.finish_check(other, &LookupErrors::new());
     }
 }

@@ -18,7 +18,7 @@ use crate::ledger::term_ledger::Deposed;
 use crate::ledger::{Ledger, Unproposed};
 
 /// The retry delay of a Pod that must be proposed after its StatefulSet.
-const SET_FIRST: Duration = Duration::from_millis(100);
+const STATEFUL_SET_WAIT: Duration = Duration::from_millis(100);
 /// The most commands in one entry.
 const ENTRY_MAX: usize = 256;
 
@@ -27,75 +27,75 @@ impl<L: Ledger> Reconciler<L> {
     ///
     /// An action whose preview is rejected is not proposed, because its retries would fill the log. It is previewed
     /// again once the others are applied.
-    pub(super) async fn propose(&self, mut asked: Vec<Desired>) -> Result<(), Deposed> {
+    pub(super) async fn propose(&self, mut desired: Vec<Desired>) -> Result<(), Deposed> {
         loop {
             let (mut refused, mut unfinished) = (Vec::new(), Vec::new());
             let mut is_any_proposed = false;
-            let mut left = asked.into_iter();
+            let mut left = desired.into_iter();
             while left.len() > 0 {
-                let ready = self.ready(left.by_ref().take(ENTRY_MAX).collect(), &mut refused).await;
+                let ready = self.filter_proposable(left.by_ref().take(ENTRY_MAX).collect(), &mut refused).await;
                 if !ready.is_empty() {
                     is_any_proposed = true;
                     self.propose_entry(ready, &mut unfinished).await?;
                 }
             }
             if !is_any_proposed {
-                for (asked, rejection) in refused {
-                    self.refused(&asked, (&rejection).into(), rejection.to_string());
+                for (desired, rejection) in refused {
+                    self.handle_rejected(&desired, (&rejection).into(), rejection.to_string());
                 }
                 return Ok(());
             }
-            asked = refused.into_iter().map(|(asked, _)| asked).chain(unfinished).collect();
+            desired = refused.into_iter().map(|(desired, _)| desired).chain(unfinished).collect();
         }
     }
 
     /// The actions that can be proposed now: they change something, and free no address that a Pod may use. If that is
     /// unknown, a Pod lookup is requested, and the object is reconciled again afterwards.
-    async fn ready(&self, asked: Vec<Desired>, refused: &mut Vec<(Desired, Rejection)>) -> Vec<Desired> {
+    async fn filter_proposable(&self, desired: Vec<Desired>, refused: &mut Vec<(Desired, Rejection)>) -> Vec<Desired> {
         let mut ready = Vec::new();
         let mut used = BTreeMap::new();
-        for mut asked in asked {
-            let mut preview = self.ledger.preview(&asked.action).await;
-            while preview.as_ref().is_ok_and(Vec::is_empty) && asked.advance() {
-                preview = self.ledger.preview(&asked.action).await;
+        for mut desired in desired {
+            let mut preview = self.ledger.preview(&desired.action).await;
+            while preview.as_ref().is_ok_and(Vec::is_empty) && desired.advance() {
+                preview = self.ledger.preview(&desired.action).await;
             }
-            if self.waits_for_its_set(&asked) {
-                self.queues.reconcile.add_after(asked.key, SET_FIRST);
+            if self.is_waiting_for_stateful_set(&desired) {
+                self.queues.reconcile.add_after(desired.key, STATEFUL_SET_WAIT);
                 continue;
             }
             let changes = preview.as_ref().map_or(&[][..], Vec::as_slice);
-            let at_risk = self.at_risk(&asked, changes);
-            if !self.pod_checks.is_answered(&asked.key, &at_risk) {
-                self.pod_checks.ask(&asked.key, at_risk);
+            let at_risk = self.find_addresses_at_risk(&desired, changes);
+            if !self.pod_checks.consume_result(&desired.key, &at_risk) {
+                self.pod_checks.request_lookup(&desired.key, at_risk);
                 continue;
             }
-            if let Some((address, pod)) = self.used_elsewhere(changes, &mut used) {
-                self.keep(asked.key, address, &pod);
+            if let Some((address, pod)) = self.find_released_address_in_use(changes, &mut used) {
+                self.defer_release(desired.key, address, &pod);
                 continue;
             }
             match preview {
-                Ok(changes) if changes.is_empty() => self.accepted(&asked),
+                Ok(changes) if changes.is_empty() => self.handle_accepted(&desired),
                 Ok(changes) => {
-                    self.pod_checks.unbind(unbound(&changes));
-                    ready.push(asked);
+                    self.pod_checks.record_unbinding(unbound_ordinals(&changes));
+                    ready.push(desired);
                 }
-                Err(rejection) => refused.push((asked, rejection)),
+                Err(rejection) => refused.push((desired, rejection)),
             }
         }
         ready
     }
 
-    fn at_risk(&self, asked: &Desired, changes: &[Change]) -> AddressesAtRisk {
+    fn find_addresses_at_risk(&self, desired: &Desired, changes: &[Change]) -> AddressesAtRisk {
         if changes.is_empty() {
             return AddressesAtRisk::new();
         }
-        self.ledger.read(|ledger| addresses_at_risk(ledger, &asked.action, changes))
+        self.ledger.read(|ledger| addresses_at_risk(ledger, &desired.action, changes))
     }
 
     /// An address that these changes free although the Pod of another ordinal uses it, with that Pod. That happens if
     /// fixed addresses were swapped while no replica was watching, and the Pods got the ones that they request. `used`
     /// caches the addresses of such Pods by Namespace.
-    fn used_elsewhere(
+    fn find_released_address_in_use(
         &self,
         changes: &[Change],
         used: &mut BTreeMap<Name, BTreeMap<IpAddr, Key>>,
@@ -105,7 +105,9 @@ impl<L: Ledger> Reconciler<L> {
                 return None;
             };
             let namespace = &id.namespace;
-            let used = used.entry(namespace.clone()).or_insert_with(|| self.objects.cache.named_and_used(namespace));
+            let used = used
+                .entry(namespace.clone())
+                .or_insert_with(|| self.objects.cache.list_requested_ips_in_use(namespace));
             let own = Key::pod(namespace, &id.pod_name(*ordinal));
             let pod = used.get(address).filter(|pod| **pod != own)?;
             Some((*address, pod.clone()))
@@ -117,14 +119,16 @@ impl<L: Ledger> Reconciler<L> {
     async fn propose_entry(&self, entry: Vec<Desired>, unfinished: &mut Vec<Desired>) -> Result<(), Deposed> {
         let mut entries = VecDeque::from([entry]);
         while let Some(mut entry) = entries.pop_front() {
-            match self.ledger.propose(entry.iter().map(|asked| asked.action.clone()).collect()).await {
+            match self.ledger.propose(entry.iter().map(|desired| desired.action.clone()).collect()).await {
                 Ok(outcomes) => {
-                    for (mut asked, outcome) in entry.into_iter().zip(outcomes) {
-                        let has_more = outcome.is_ok() && asked.advance();
+                    for (mut desired, outcome) in entry.into_iter().zip(outcomes) {
+                        let has_more = outcome.is_ok() && desired.advance();
                         match outcome {
-                            Ok(_) if has_more => unfinished.push(asked),
-                            Ok(_) => self.accepted(&asked),
-                            Err(rejection) => self.refused(&asked, (&rejection).into(), rejection.to_string()),
+                            Ok(_) if has_more => unfinished.push(desired),
+                            Ok(_) => self.handle_accepted(&desired),
+                            Err(rejection) => {
+                                self.handle_rejected(&desired, (&rejection).into(), rejection.to_string())
+                            }
                         }
                     }
                 }
@@ -134,15 +138,15 @@ impl<L: Ledger> Reconciler<L> {
                     entries.extend([entry, rest]);
                 }
                 Err(Unproposed::TooLarge(why)) => {
-                    for asked in &entry {
-                        self.refused(asked, ConditionReason::TOO_LARGE, why.clone());
+                    for desired in &entry {
+                        self.handle_rejected(desired, ConditionReason::TOO_LARGE, why.clone());
                     }
                 }
                 Err(Unproposed::Again(why)) => {
                     warn!(why, objects = entry.len(), "Raft proposal failed; retrying with backoff");
                     self.feedback.report.failed(&why);
-                    for asked in entry {
-                        self.queues.reconcile.retry(asked.key);
+                    for desired in entry {
+                        self.queues.reconcile.retry(desired.key);
                     }
                 }
             }
@@ -152,7 +156,7 @@ impl<L: Ledger> Reconciler<L> {
 }
 
 /// The ordinals that lose their Pods by these changes.
-fn unbound(changes: &[Change]) -> impl Iterator<Item = Ordinal> {
+fn unbound_ordinals(changes: &[Change]) -> impl Iterator<Item = Ordinal> {
     changes.iter().filter_map(|change| match &change.event {
         Event::Unbound { id, ordinal, .. } => Some((id.clone(), *ordinal)),
         _ => None,

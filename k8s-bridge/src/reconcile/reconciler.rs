@@ -18,13 +18,13 @@ pub struct Reconciler<L> {
     pub(super) feedback: Arc<Feedback>,
     pub(super) readiness: Readiness,
     /// Objects whose deletion must be confirmed with the API server.
-    pub(super) unproven: LaneQueues,
+    pub(super) deletion_checks: LaneQueues,
     /// Lookups of Pods that may use addresses which a command would free.
     pub(super) pod_checks: PodChecks,
     /// Pods whose status does not show their address. Each gets one Event, unless another interface has the address.
     pub(super) misaddressed: SeenSet,
     /// Pods that the ledger knows and no watch has reported yet.
-    pub(super) ahead: SeenSet,
+    pub(super) unobserved_pods: SeenSet,
     /// Pools for which all Pods have been queued for import.
     pub(super) importing: SeenSet,
 }
@@ -43,10 +43,10 @@ impl<L: Ledger> Reconciler<L> {
             queues,
             feedback,
             readiness,
-            unproven: LaneQueues::default(),
+            deletion_checks: LaneQueues::default(),
             pod_checks: PodChecks::default(),
             misaddressed: SeenSet::default(),
-            ahead: SeenSet::default(),
+            unobserved_pods: SeenSet::default(),
             importing: SeenSet::default(),
         }
     }

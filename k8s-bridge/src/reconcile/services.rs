@@ -22,11 +22,11 @@ use crate::ledger::term_ledger::TermLedger;
 /// The most releases in one entry.
 const ENTRY_MAX: usize = 200;
 /// The interval between lists of the Services, while addresses are held for any.
-const PERIOD: Duration = Duration::from_mins(5);
+const LIST_INTERVAL: Duration = Duration::from_mins(5);
 /// The annotation of a Service that names the pool of its load-balancer address.
-const POOL: &str = "service.antrea.io/external-ip-pool";
+const POOL_ANNOTATION: &str = "service.antrea.io/external-ip-pool";
 /// The prefix of an owner name that stands for a Service.
-const SERVICE: &str = "Service ";
+const OWNER_PREFIX: &str = "Service ";
 
 /// The addresses that the ledger holds for Services, during one leader session.
 pub struct Services<L> {
@@ -50,35 +50,35 @@ impl<L: Ledger> Services<L> {
     }
 
     /// The claims of the existing Services. Retries until the API server responds.
-    pub async fn to_adopt(&self) -> Vec<AdoptItem> {
+    pub async fn collect_claims(&self) -> Vec<AdoptItem> {
         let item = |it: LoadBalancer| {
             let by = AdoptedBy::Owner(Owner::Named { name: it.name, uid: it.uid });
             Some(AdoptItem::Address { pool: it.pool?, address: it.address, by })
         };
-        self.load_balancers().await.into_iter().filter_map(item).collect()
+        self.list_load_balancers().await.into_iter().filter_map(item).collect()
     }
 
     /// Releases the addresses of deleted Services, until the future is dropped.
     pub async fn run(self) {
         loop {
-            self.release_gone().await;
-            tokio::time::sleep(PERIOD).await;
+            self.release_deleted().await;
+            tokio::time::sleep(LIST_INTERVAL).await;
         }
     }
 
-    async fn release_gone(&self) {
-        let held = self.held();
+    async fn release_deleted(&self) {
+        let held = self.list_recorded_services();
         if !held.is_empty() {
             let existing: BTreeSet<(Name, Name)> =
-                self.load_balancers().await.into_iter().map(|it| (it.name, it.uid)).collect();
+                self.list_load_balancers().await.into_iter().map(|it| (it.name, it.uid)).collect();
             self.release(held.difference(&existing)).await;
         }
     }
 
     /// The names and UIDs of the Services for which the ledger holds addresses.
-    fn held(&self) -> BTreeSet<(Name, Name)> {
+    fn list_recorded_services(&self) -> BTreeSet<(Name, Name)> {
         self.ledger.read(|ledger| {
-            let named = ledger.grants_of_owners(SERVICE).filter_map(|grant| match grant.holder {
+            let named = ledger.grants_of_owners(OWNER_PREFIX).filter_map(|grant| match grant.holder {
                 Holder::Named { name, uid, source: Source::Kubernetes } => Some((name, uid)),
                 _ => None,
             });
@@ -101,11 +101,11 @@ impl<L: Ledger> Services<L> {
         }
     }
 
-    async fn load_balancers(&self) -> Vec<LoadBalancer> {
+    async fn list_load_balancers(&self) -> Vec<LoadBalancer> {
         let services = Api::<Service>::all(self.client.clone());
         let mut failures = 0;
         loop {
-            match list_all(&services, load_balancers_of).await {
+            match list_all(&services, parse_load_balancers).await {
                 Ok(found) => return found,
                 Err(error) => {
                     warn!(error = error.to_string(), "failed to list Services; retrying");
@@ -118,11 +118,11 @@ impl<L: Ledger> Services<L> {
     }
 }
 
-fn load_balancers_of(service: &Service) -> Vec<LoadBalancer> {
-    let pool = service.annotations().get(POOL);
+fn parse_load_balancers(service: &Service) -> Vec<LoadBalancer> {
+    let pool = service.annotations().get(POOL_ANNOTATION);
     let pool = pool.map(|pool| PoolId { kind: PoolKind::ExternalIpPool, name: pool.as_str().into() });
     let ingress = service.status.as_ref().and_then(|status| status.load_balancer.as_ref()?.ingress.as_ref());
-    let name = Name::from(format!("{SERVICE}{}/{}", service.namespace().unwrap_or_default(), service.name_any()));
+    let name = Name::from(format!("{OWNER_PREFIX}{}/{}", service.namespace().unwrap_or_default(), service.name_any()));
     let uid = Name::from(service.uid().unwrap_or_default());
     let addresses = ingress.into_iter().flatten().filter_map(|ingress| address::parse(ingress.ip.as_ref()?).ok());
     addresses
@@ -166,11 +166,13 @@ mod tests {
             json!({"metadata": metadata, "status": {"loadBalancer": {"ingress": ingress}}})
         };
         let address = json!([{"ip": "1.1.1.2"}]);
-        for (annotations, ingress, expected) in
-            [(json!({POOL: "e"}), &address, 1), (json!({}), &address, 1), (json!({POOL: "e"}), &json!([]), 0)]
-        {
+        for (annotations, ingress, expected) in [
+            (json!({POOL_ANNOTATION: "e"}), &address, 1),
+            (json!({}), &address, 1),
+            (json!({POOL_ANNOTATION: "e"}), &json!([]), 0),
+        ] {
             api.put("/api/v1/services/web", |it| *it = service(annotations.clone(), ingress.clone()));
-            services.release_gone().await;
+            services.release_deleted().await;
             assert_eq!(held(), expected, "{annotations} {ingress}");
         }
     }

@@ -13,12 +13,12 @@ use holdfast_k8s_translate::annotations::{FIXED, POOLS, WHEN_SCALED};
 use holdfast_statemachine::Tables;
 use serde_json::{Value, json};
 
-use super::absence::SHOWN_AGAIN;
+use super::absence::MIRROR_POD_GRACE;
 use super::{Readiness, Reconciler};
 use crate::diagnostics::report::{Phase, Report};
 use crate::events::feedback::Feedback;
-use crate::events::{Recorder, Unwritten};
-use crate::in_memory::{InMemory, keep};
+use crate::events::{EventReceivers, Recorder};
+use crate::in_memory::{InMemory, to_cached};
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::watch::Objects;
@@ -31,7 +31,7 @@ struct Fixture {
     api: Api,
     ledger: InMemory,
     reconciler: Reconciler<InMemory>,
-    events: Unwritten,
+    events: EventReceivers,
 }
 
 impl Fixture {
@@ -60,13 +60,13 @@ impl Fixture {
 
     /// The ledger learns of an object.
     fn declare<T: Watchable>(&self, object: &Value) {
-        let (_, live) = keep::<T>(object);
-        self.ledger.apply(live.asked().into_iter().collect());
+        let (_, live) = to_cached::<T>(object);
+        self.ledger.apply(live.desired_action().into_iter().collect());
     }
 
     /// An informer shows an object.
     fn show<T: Watchable>(&self, object: &Value) -> Key {
-        let (key, live) = keep::<T>(object);
+        let (key, live) = to_cached::<T>(object);
         self.reconciler.objects.cache.apply(key.clone(), Arc::new(live));
         key
     }
@@ -74,16 +74,16 @@ impl Fixture {
     /// Runs the deletion check of all unlisted objects.
     async fn sweep(&self) {
         for lane in Lane::ALL {
-            self.reconciler.sweep(lane);
-            let unproven = self.reconciler.unproven.of(lane);
-            if unproven.due() > 0 {
-                self.reconciler.release_if_gone(unproven.take().await).await.expect("it leads");
+            self.reconciler.queue_deletion_checks(lane);
+            let unproven = self.reconciler.deletion_checks.for_lane(lane);
+            if unproven.due_count() > 0 {
+                self.reconciler.release_if_gone(unproven.take_due().await).await.expect("it leads");
             }
         }
     }
 
     async fn pass(&self, key: &Key) {
-        self.reconciler.pass(vec![key.clone()]).await.expect("it leads");
+        self.reconciler.reconcile_keys(vec![key.clone()]).await.expect("it leads");
     }
 
     /// Reconciles a key, and again after any Pod lookup.
@@ -229,7 +229,7 @@ fn beside_a_silent_node() -> Fixture {
 async fn a_pod_that_is_deleted_by_force_may_still_run() {
     for (phase, lost) in [("Running", vec![Some("n".to_owned())]), ("Failed", vec![]), ("Succeeded", vec![])] {
         let fixture = beside_a_silent_node();
-        let (key, last) = keep::<Pods>(&on_node(0, "pod-0", phase));
+        let (key, last) = to_cached::<Pods>(&on_node(0, "pod-0", phase));
         fixture.reconciler.objects.cache.delete(key.clone(), &last);
         fixture.reconcile(&key).await;
         assert_eq!(lost_on(&fixture), lost, "{phase}");
@@ -305,7 +305,7 @@ async fn a_pod_of_a_newer_template_does_not_keep_the_address_of_the_older_one() 
         let again = pod("again", "10.0.0.16");
         fixture.api.put("/api/v1/namespaces/db/pods/pg-0", |it| *it = again.clone());
         let (pod, set) = (fixture.show::<Pods>(&again), fixture.show::<StatefulSets>(&set("10.0.0.16")));
-        fixture.reconciler.pass(vec![pod.clone(), set.clone()]).await.expect("it leads");
+        fixture.reconciler.reconcile_keys(vec![pod.clone(), set.clone()]).await.expect("it leads");
         // The previous address may be in use, so a Pod lookup comes first, then the StatefulSet, and then the Pod.
         fixture.reconcile(&set).await;
         fixture.pass(&pod).await;
@@ -345,7 +345,7 @@ async fn an_address_that_another_ordinals_pod_runs_with_is_not_freed() {
     // The second Pod is gone, and nothing is left of it.
     let mut second = pod(1, "b", former, "10.0.0.16");
     second["status"]["phase"] = "Succeeded".into();
-    let (second, last) = keep::<Pods>(&second);
+    let (second, last) = to_cached::<Pods>(&second);
     fixture.reconciler.objects.cache.delete(second.clone(), &last);
     for key in [&first, &key, &second, &key] {
         fixture.reconcile(key).await;
@@ -356,7 +356,7 @@ async fn an_address_that_another_ordinals_pod_runs_with_is_not_freed() {
     fixture.api.remove("/api/v1/namespaces/db/pods/pg-0");
     let mut ended = pod(0, "c", exchanged, "10.0.0.16");
     ended["status"]["phase"] = "Succeeded".into();
-    fixture.reconciler.objects.cache.delete(first.clone(), &keep::<Pods>(&ended).1);
+    fixture.reconciler.objects.cache.delete(first.clone(), &to_cached::<Pods>(&ended).1);
     for key in [&first, &second, &key] {
         fixture.reconcile(key).await;
     }
@@ -406,7 +406,7 @@ async fn a_delete_event_frees_nothing_before_the_successor_is_looked_up() {
     fixture.declare::<Pods>(&pod(0));
     fixture.declare::<StatefulSets>(&set(0));
     let key = fixture.show::<Pods>(&pod(0));
-    fixture.reconciler.objects.cache.delete(key.clone(), &keep::<Pods>(&pod(0)).1);
+    fixture.reconciler.objects.cache.delete(key.clone(), &to_cached::<Pods>(&pod(0)).1);
     fixture.api.hide("/pods/", PAGE);
     fixture.reconcile(&key).await;
     assert_eq!(fixture.held(), 1);
@@ -434,15 +434,15 @@ async fn a_refusal_that_a_new_leader_finds_is_emitted_as_a_repetition() {
     malformed["spec"]["template"]["metadata"]["annotations"][FIXED] = "ten".into();
     let key = fixture.show::<StatefulSets>(&malformed);
     fixture.reconcile(&key).await;
-    let (_, found) = fixture.events.remember.try_recv().expect("it is told as something that may be known");
+    let (_, found) = fixture.events.repetitions.try_recv().expect("it is told as something that may be known");
     assert!(found.reason == EventReason::Refused && found.due.is_some(), "{found:?}");
     fixture.reconciler.feedback.report.enter(Phase::Working);
     fixture.show::<StatefulSets>(&set(1));
     fixture.reconcile(&key).await;
-    assert_eq!(fixture.events.know.try_recv().map(|(_, event)| event.reason), Ok(EventReason::Accepted));
+    assert_eq!(fixture.events.informational.try_recv().map(|(_, event)| event.reason), Ok(EventReason::Accepted));
     fixture.show::<StatefulSets>(&malformed);
     fixture.reconcile(&key).await;
-    assert_eq!(fixture.events.act.try_recv().map(|(_, event)| event.reason), Ok(EventReason::Refused));
+    assert_eq!(fixture.events.action_required.try_recv().map(|(_, event)| event.reason), Ok(EventReason::Refused));
 }
 
 #[tokio::test(start_paused = true)]
@@ -453,15 +453,19 @@ async fn a_static_pod_that_no_list_shows_is_gone_only_if_it_stays_missing() {
     let mut mirror = on_node(0, "pod-0", "Running");
     mirror["metadata"]["annotations"]["kubernetes.io/config.mirror"] = "hash".into();
     fixture.declare::<Pods>(&mirror);
-    let (key, _) = keep::<Pods>(&mirror);
+    let (key, _) = to_cached::<Pods>(&mirror);
     let object = key.object().expect("the ledger records Pods");
     for _ in 0..2 {
         fixture.sweep().await;
-        assert!(fixture.reconciler.ledger.recorded(&object).is_some());
-        tokio::time::advance(SHOWN_AGAIN / 2).await;
+        assert!(fixture.reconciler.ledger.recorded_uid(&object).is_some());
+        tokio::time::advance(MIRROR_POD_GRACE / 2).await;
     }
-    let due = tokio::time::timeout(SHOWN_AGAIN, fixture.reconciler.queues.reconcile.of(Lane::Addresses).take()).await;
+    let due = tokio::time::timeout(
+        MIRROR_POD_GRACE,
+        fixture.reconciler.queues.reconcile.for_lane(Lane::Addresses).take_due(),
+    )
+    .await;
     assert_eq!(due.expect("it is looked for again"), [key]);
     fixture.sweep().await;
-    assert_eq!(fixture.reconciler.ledger.recorded(&object), None);
+    assert_eq!(fixture.reconciler.ledger.recorded_uid(&object), None);
 }

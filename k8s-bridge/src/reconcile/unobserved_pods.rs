@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, stream};
-use holdfast_k8s_client::{FailedRequest, Live, Pods, Watched, answered, list_all};
+use holdfast_k8s_client::{FailedRequest, Live, Pods, Watched, list_all, with_timeout};
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_translate as translate;
 use holdfast_statemachine::command::{Owner, StatefulSetId};
@@ -19,21 +19,21 @@ use kube::Api;
 use tracing::{info, warn};
 
 use super::addresses_at_risk::AddressesAtRisk;
-use super::pod_checks::{Check, Unknown};
+use super::pod_checks::{Check, LookupErrors};
 use super::reconciler::Reconciler;
 use crate::ledger::{Ledger, Unproposed};
 
 /// The most Pods of a Namespace that are fetched by name. For more, the Namespace is listed.
 pub const BY_NAME_MAX: usize = 20;
 /// The limit applies to each Namespace.
-const AT_ONCE: usize = 16;
-const NAMESPACES_AT_ONCE: usize = 8;
+const CONCURRENT_REQUESTS_MAX: usize = 16;
+const CONCURRENT_NAMESPACES_MAX: usize = 8;
 /// The most commands in one entry.
 const ENTRY_MAX: usize = 256;
 /// The time within which the watch should report a Pod that was bound ahead of it.
-const SHOWN_AFTER: Duration = Duration::from_secs(5);
+const WATCH_LAG_MAX: Duration = Duration::from_secs(5);
 
-struct Found {
+struct FoundPod {
     id: StatefulSetId,
     key: Key,
     /// The action that binds it.
@@ -46,7 +46,7 @@ impl<L: Ledger> Reconciler<L> {
         let mut running = FuturesUnordered::new();
         loop {
             tokio::select! {
-                check = self.pod_checks.next(), if running.len() < NAMESPACES_AT_ONCE => {
+                check = self.pod_checks.next_check(), if running.len() < CONCURRENT_NAMESPACES_MAX => {
                     running.push(self.check_pods(check));
                 }
                 Some(()) = running.next() => {}
@@ -57,9 +57,9 @@ impl<L: Ledger> Reconciler<L> {
     /// Binds the Pods that a check is about, and ends it.
     pub(super) async fn check_pods(&self, check: Check) {
         let unknown = self.bind_unobserved_pods(&check.namespace, &check.at_risk).await;
-        let closed = self.pod_checks.end(check, &unknown);
-        self.queues.reconcile.add_all(closed.answered);
-        for (key, why) in closed.unknown {
+        let closed = self.pod_checks.finish_check(check, &unknown);
+        self.queues.reconcile.add_all(closed.succeeded);
+        for (key, why) in closed.failed {
             warn!(object = %key, why, "failed to check whether Pods still use the object's addresses; retrying");
             self.feedback.report.failed(&why);
             self.queues.reconcile.retry(key);
@@ -67,24 +67,24 @@ impl<L: Ledger> Reconciler<L> {
     }
 
     /// Binds the existing Pods of these ordinals, which are all in `namespace`. Returns the errors by StatefulSet.
-    pub(super) async fn bind_unobserved_pods(&self, namespace: &Name, at_risk: &AddressesAtRisk) -> Unknown {
-        let mut unknown = Unknown::new();
+    pub(super) async fn bind_unobserved_pods(&self, namespace: &Name, at_risk: &AddressesAtRisk) -> LookupErrors {
+        let mut unknown = LookupErrors::new();
         let pods: usize = at_risk.values().map(BTreeMap::len).sum();
         let found = if pods > BY_NAME_MAX {
-            match self.find_in_list(namespace, at_risk).await {
+            match self.find_pods_in_list(namespace, at_risk).await {
                 Ok(found) => found,
                 Err(why) => return at_risk.keys().map(|id| (id.clone(), why.to_string())).collect(),
             }
         } else {
-            self.find_by_name(at_risk, &mut unknown).await
+            self.find_pods_by_name(at_risk, &mut unknown).await
         };
-        let mut entries: VecDeque<&[Found]> = found.chunks(ENTRY_MAX).collect();
+        let mut entries: VecDeque<&[FoundPod]> = found.chunks(ENTRY_MAX).collect();
         while let Some(entry) = entries.pop_front() {
             match self.ledger.propose(entry.iter().map(|found| found.bind.clone()).collect()).await {
                 Ok(outcomes) => {
                     for (found, outcome) in entry.iter().zip(outcomes) {
                         match outcome {
-                            Ok(_) => self.note_ahead(found),
+                            Ok(_) => self.mark_unobserved(found),
                             Err(rejection) => drop(unknown.insert(found.id.clone(), rejection.to_string())),
                         }
                     }
@@ -98,7 +98,7 @@ impl<L: Ledger> Reconciler<L> {
                     for found in entry {
                         // The Pod may be bound all the same, and would then stay so if no watch ever shows it.
                         if matches!(error, Unproposed::Again(_)) {
-                            self.note_ahead(found);
+                            self.mark_unobserved(found);
                         }
                         unknown.insert(found.id.clone(), error.to_string());
                     }
@@ -109,27 +109,27 @@ impl<L: Ledger> Reconciler<L> {
     }
 
     /// Notes a Pod that the ledger knows before the cache does.
-    fn note_ahead(&self, Found { key, bind, .. }: &Found) {
+    fn mark_unobserved(&self, FoundPod { key, bind, .. }: &FoundPod) {
         let Action::Grant(grant) = bind else { return };
         let Owner::Pod(pod) = &grant.owner else { return };
         if self.objects.cache.uid(key).is_some_and(|uid| uid == pod.uid) {
             return;
         }
         info!(object = %key, "found a Pod that the watch has not reported yet");
-        self.ahead.insert(key, &pod.uid);
+        self.unobserved_pods.insert(key, &pod.uid);
         // The watch may never report a Pod that is deleted soon. Another reconcile then finds that it is gone.
-        self.queues.reconcile.add_after(key.clone(), SHOWN_AFTER);
+        self.queues.reconcile.add_after(key.clone(), WATCH_LAG_MAX);
     }
 
     /// GETs Pods by name, and adds the errors to `unknown`.
-    async fn find_by_name(&self, at_risk: &AddressesAtRisk, unknown: &mut Unknown) -> Vec<Found> {
+    async fn find_pods_by_name(&self, at_risk: &AddressesAtRisk, unknown: &mut LookupErrors) -> Vec<FoundPod> {
         let of_set = |(id, held): (&StatefulSetId, &Held)| {
             let id = id.clone();
             held.clone().into_iter().map(move |(ordinal, held)| (id.clone(), ordinal, held))
         };
         let pods: Vec<_> = at_risk.iter().flat_map(of_set).collect();
-        let answers = stream::iter(pods).map(|(id, ordinal, held)| self.find_one(id, ordinal, held));
-        let mut answers = answers.buffered(AT_ONCE);
+        let answers = stream::iter(pods).map(|(id, ordinal, held)| self.find_ordinal_pod(id, ordinal, held));
+        let mut answers = answers.buffered(CONCURRENT_REQUESTS_MAX);
         let mut found = Vec::new();
         while let Some(answer) = answers.next().await {
             match answer {
@@ -140,51 +140,55 @@ impl<L: Ledger> Reconciler<L> {
         found
     }
 
-    async fn find_one(
+    async fn find_ordinal_pod(
         &self,
         id: StatefulSetId,
         ordinal: u32,
         held: BTreeMap<IpAddr, Name>,
-    ) -> Result<Option<Found>, (StatefulSetId, FailedRequest)> {
+    ) -> Result<Option<FoundPod>, (StatefulSetId, FailedRequest)> {
         let key = Key::pod(&id.namespace, &id.pod_name(ordinal));
-        match answered(self.objects.fetch(&key)).await {
-            Ok(pod) => Ok(pod.ok().and_then(|pod| self.member(&pod, key, (&id, ordinal), &held))),
+        match with_timeout(self.objects.fetch(&key)).await {
+            Ok(pod) => Ok(pod.ok().and_then(|pod| self.match_running_pod(&pod, key, (&id, ordinal), &held))),
             Err(error) => Err((id, error.with_context(key))),
         }
     }
 
     /// Finds Pods in a list of their Namespace.
-    async fn find_in_list(&self, namespace: &Name, at_risk: &AddressesAtRisk) -> Result<Vec<Found>, FailedRequest> {
+    async fn find_pods_in_list(
+        &self,
+        namespace: &Name,
+        at_risk: &AddressesAtRisk,
+    ) -> Result<Vec<FoundPod>, FailedRequest> {
         let pods = Api::<Watched<Pods>>::namespaced(self.objects.client.clone(), namespace);
         let found = list_all(&pods, |pod| {
             let key = pod.key();
-            let (set, ordinal) = set_and_ordinal(&key.name)?;
+            let (set, ordinal) = parse_pod_name(&key.name)?;
             let (id, held) =
                 at_risk.get_key_value(&StatefulSetId { namespace: namespace.clone(), name: set.into() })?;
-            self.member(&pod.live, key, (id, ordinal), held.get(&ordinal)?)
+            self.match_running_pod(&pod.live, key, (id, ordinal), held.get(&ordinal)?)
         });
         found.await.map_err(|error| error.with_context(format!("failed to list Pods in Namespace {namespace}")))
     }
 
     /// The Pod, if it is one of the StatefulSet's and still runs.
-    fn member(
+    fn match_running_pod(
         &self,
         pod: &Live,
         key: Key,
         (id, ordinal): (&StatefulSetId, u32),
         held: &BTreeMap<IpAddr, Name>,
-    ) -> Option<Found> {
+    ) -> Option<FoundPod> {
         let object = pod.object.as_ref().ok()?;
         let namespace = self.objects.cache.namespace(&key.namespace);
-        let set = self.objects.cache.get(&Key::stateful_set(id)).and_then(|set| set.asked());
+        let set = self.objects.cache.get(&Key::stateful_set(id)).and_then(|set| set.desired_action());
         let is_rolled_out = !matches!(set, Some(Action::Reserve(reserve)) if !reserve.spec.rolled_out);
         let bind = translate::member(object, namespace.as_ref(), (id.clone(), ordinal), held, is_rolled_out)?;
-        Some(Found { id: id.clone(), key, bind })
+        Some(FoundPod { id: id.clone(), key, bind })
     }
 }
 
 /// The StatefulSet and the ordinal in a Pod's name, if a StatefulSet's controller would write the name like this.
-fn set_and_ordinal(pod: &str) -> Option<(&str, u32)> {
+fn parse_pod_name(pod: &str) -> Option<(&str, u32)> {
     let (set, text) = pod.rsplit_once('-')?;
     let ordinal: u32 = text.parse().ok()?;
     (!set.is_empty() && ordinal.to_string() == text).then_some((set, ordinal))
@@ -192,14 +196,14 @@ fn set_and_ordinal(pod: &str) -> Option<(&str, u32)> {
 
 #[cfg(test)]
 mod tests {
-    use super::set_and_ordinal;
+    use super::parse_pod_name;
 
     #[test]
     fn only_a_name_that_the_controller_gives_has_an_ordinal() {
-        assert_eq!(set_and_ordinal("web-0"), Some(("web", 0)));
-        assert_eq!(set_and_ordinal("web-1-17"), Some(("web-1", 17)));
+        assert_eq!(parse_pod_name("web-0"), Some(("web", 0)));
+        assert_eq!(parse_pod_name("web-1-17"), Some(("web-1", 17)));
         for other in ["web-", "web-01", "web-+1", "web-a", "web", "web1", "-1", "web-4294967296"] {
-            assert_eq!(set_and_ordinal(other), None, "{other}");
+            assert_eq!(parse_pod_name(other), None, "{other}");
         }
     }
 }

@@ -10,9 +10,9 @@ use tokio::time::Instant;
 use super::rate_limit::RateLimit;
 
 /// The burst, in seconds of the rate.
-const BURST: u64 = 8;
+const BURST_SECONDS: u64 = 8;
 /// The largest status that counts as small.
-const SMALL: usize = 16 << 10;
+const SMALL_STATUS_MAX: usize = 16 << 10;
 /// One object gets at most `1 / SHARE` of the rate.
 const SHARE: u64 = 8;
 
@@ -32,31 +32,31 @@ impl ByteRateLimit {
     pub fn new(rate: u64) -> ByteRateLimit {
         ByteRateLimit {
             rate,
-            all: RateLimit::new(rate, rate * BURST),
-            small: RateLimit::new(rate / 2, rate / 2 * BURST),
+            all: RateLimit::new(rate, rate * BURST_SECONDS),
+            small: RateLimit::new(rate / 2, rate / 2 * BURST_SECONDS),
         }
     }
 
     /// Reserves the bytes of one status, and returns when it may be written.
-    pub fn take(&self, now: Instant, bytes: usize) -> Instant {
-        let of_all = self.all.take_many(now, bytes as u64);
-        if bytes <= SMALL { self.small.take_many(now, bytes as u64) } else { of_all }
+    pub fn reserve(&self, now: Instant, bytes: usize) -> Instant {
+        let of_all = self.all.reserve_many(now, bytes as u64);
+        if bytes <= SMALL_STATUS_MAX { self.small.reserve_many(now, bytes as u64) } else { of_all }
     }
 
     /// Charges the bytes of a status that bypassed the limit.
-    pub fn overdraw(&self, now: Instant, bytes: usize) {
-        self.all.overdraw(now, bytes as u64);
-        if bytes <= SMALL {
-            self.small.overdraw(now, bytes as u64);
+    pub fn charge(&self, now: Instant, bytes: usize) {
+        self.all.charge(now, bytes as u64);
+        if bytes <= SMALL_STATUS_MAX {
+            self.small.charge(now, bytes as u64);
         }
     }
 
-    pub fn used(&self, now: Instant) -> f64 {
-        self.all.used(now)
+    pub fn utilization(&self, now: Instant) -> f64 {
+        self.all.utilization(now)
     }
 
     /// The minimum interval between a write of this size and the next write of the same object.
-    pub fn pace(&self, bytes: usize) -> Duration {
+    pub fn min_write_interval(&self, bytes: usize) -> Duration {
         Duration::from_millis((bytes as u64).saturating_mul(SHARE * 1_000) / self.rate.max(1))
     }
 }
@@ -73,19 +73,19 @@ mod tests {
         let now = Instant::now();
         let seconds = |at: Instant| (at - now).as_secs();
         // The burst of 4 MiB goes at once. After it, 1 MiB takes 2 s.
-        let large: Vec<u64> = (0..7).map(|_| seconds(budget.take(now, KIB * KIB))).collect();
+        let large: Vec<u64> = (0..7).map(|_| seconds(budget.reserve(now, KIB * KIB))).collect();
         assert_eq!(large, [0, 0, 0, 0, 2, 4, 6]);
-        let small: Vec<u64> = (0..2_048).map(|_| seconds(budget.take(now, KIB))).collect();
+        let small: Vec<u64> = (0..2_048).map(|_| seconds(budget.reserve(now, KIB))).collect();
         assert!(small.iter().all(|at| *at == 0));
         // Small ones wait for each other, and their bytes count against the large ones.
-        assert_eq!((budget.take(now, 16 * KIB) - now).as_millis(), 62);
-        assert_eq!(seconds(budget.take(now, KIB * KIB)), 12);
+        assert_eq!((budget.reserve(now, 16 * KIB) - now).as_millis(), 62);
+        assert_eq!(seconds(budget.reserve(now, KIB * KIB)), 12);
     }
 
     #[test]
     fn the_larger_a_status_the_longer_the_time_between_two_writes() {
         let budget = ByteRateLimit::new(512 << 10);
-        let paces = [KIB, 64 * KIB, 256 * KIB, KIB * KIB].map(|bytes| budget.pace(bytes).as_millis());
+        let paces = [KIB, 64 * KIB, 256 * KIB, KIB * KIB].map(|bytes| budget.min_write_interval(bytes).as_millis());
         assert_eq!(paces, [15, 1_000, 4_000, 16_000]);
     }
 }

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::rate_limit::RateLimit;
 
 /// The burst of one Namespace, in seconds of the total status rate.
-const BURST: u64 = 64;
+const BURST_SECONDS: u64 = 64;
 
 /// A byte rate limit on the status writes that Pods are waiting for.
 ///
@@ -30,30 +30,30 @@ pub struct PodRateLimit {
 impl PodRateLimit {
     /// `rate` is the total status rate in bytes per second. Each Namespace gets half of it, and all together twice.
     pub fn new(rate: u64) -> PodRateLimit {
-        PodRateLimit { rate, all: RateLimit::new(rate * 2, rate * BURST * 4), namespaces: Mutex::default() }
+        PodRateLimit { rate, all: RateLimit::new(rate * 2, rate * BURST_SECONDS * 4), namespaces: Mutex::default() }
     }
 
     /// When a status that Pods of these Namespaces wait for may be written. One Namespace with capacity is enough.
-    pub fn when(&self, now: Instant, bytes: usize, namespaces: &BTreeSet<Name>) -> Instant {
+    pub fn available_at(&self, now: Instant, bytes: usize, namespaces: &BTreeSet<Name>) -> Instant {
         let known = self.namespaces.lock();
-        let of = |namespace: &Name| known.get(namespace).map_or(now, |budget| budget.when(now, bytes as u64));
+        let of = |namespace: &Name| known.get(namespace).map_or(now, |budget| budget.available_at(now, bytes as u64));
         let first = namespaces.iter().map(of).min().unwrap_or(now);
-        first.max(self.all.when(now, bytes as u64))
+        first.max(self.all.available_at(now, bytes as u64))
     }
 
     /// Charges a written status to the Namespaces whose Pods waited for it.
-    pub fn wrote(&self, now: Instant, bytes: usize, namespaces: &BTreeSet<Name>) {
-        self.all.overdraw(now, bytes as u64);
+    pub fn charge(&self, now: Instant, bytes: usize, namespaces: &BTreeSet<Name>) {
+        self.all.charge(now, bytes as u64);
         let mut known = self.namespaces.lock();
         known.retain(|_, budget| !budget.is_full(now));
         for namespace in namespaces {
-            let new = || RateLimit::new(self.rate / 2, self.rate * BURST);
-            known.entry(namespace.clone()).or_insert_with(new).overdraw(now, bytes as u64);
+            let new = || RateLimit::new(self.rate / 2, self.rate * BURST_SECONDS);
+            known.entry(namespace.clone()).or_insert_with(new).charge(now, bytes as u64);
         }
     }
 
-    pub fn used(&self, now: Instant) -> f64 {
-        self.all.used(now)
+    pub fn utilization(&self, now: Instant) -> f64 {
+        self.all.utilization(now)
     }
 }
 
@@ -70,11 +70,11 @@ mod tests {
         let (end, mut now, mut count) = (begin + Duration::from_secs(seconds), begin, 0);
         let namespaces: BTreeSet<Name> = namespaces.iter().map(|name| Name::from(*name)).collect();
         loop {
-            now = budget.when(now, MIB, &namespaces);
+            now = budget.available_at(now, MIB, &namespaces);
             if now >= end {
                 return count;
             }
-            budget.wrote(now, MIB, &namespaces);
+            budget.charge(now, MIB, &namespaces);
             count += 1;
             now += Duration::from_millis(100);
         }
@@ -88,12 +88,12 @@ mod tests {
         let count = written(&budget, begin, 602, &["loop"]);
         assert!((170..=185).contains(&count), "{count}");
         let now = begin + Duration::from_secs(602);
-        assert!(budget.when(now, MIB, &["loop".into()].into()) > now);
-        assert_eq!(budget.when(now, MIB, &["other".into()].into()), now);
-        assert_eq!(budget.when(now, MIB, &["loop".into(), "other".into()].into()), now);
+        assert!(budget.available_at(now, MIB, &["loop".into()].into()) > now);
+        assert_eq!(budget.available_at(now, MIB, &["other".into()].into()), now);
+        assert_eq!(budget.available_at(now, MIB, &["loop".into(), "other".into()].into()), now);
         // Limits that have refilled are dropped.
         let later = now + Duration::from_mins(10);
-        budget.wrote(later, MIB, &["other".into()].into());
+        budget.charge(later, MIB, &["other".into()].into());
         assert_eq!(budget.namespaces.lock().len(), 1);
     }
 

@@ -18,28 +18,28 @@ pub struct RateLimit {
 impl RateLimit {
     /// `rate` units a second, and `burst` of them at once.
     pub fn new(rate: u64, burst: u64) -> RateLimit {
-        RateLimit { rate, burst: time_of(burst, rate), full_at: Mutex::new(None) }
+        RateLimit { rate, burst: refill_time(burst, rate), full_at: Mutex::new(None) }
     }
 
     /// Reserves one request, and returns when it may be sent.
-    pub fn take(&self, now: Instant) -> Instant {
-        self.take_many(now, 1)
+    pub fn reserve(&self, now: Instant) -> Instant {
+        self.reserve_many(now, 1)
     }
 
     /// Reserves `units`, and returns when they may be used.
-    pub fn take_many(&self, now: Instant, units: u64) -> Instant {
-        let after = self.push(now, |full_at| full_at + time_of(units, self.rate));
+    pub fn reserve_many(&self, now: Instant, units: u64) -> Instant {
+        let after = self.advance_full_at(now, |full_at| full_at + refill_time(units, self.rate));
         now.max(after.checked_sub(self.burst).unwrap_or(now))
     }
 
     /// When `units` would be available. Reserves nothing.
-    pub fn when(&self, now: Instant, units: u64) -> Instant {
+    pub fn available_at(&self, now: Instant, units: u64) -> Instant {
         let full_at = self.full_at.lock().map_or(now, |at| at.max(now));
-        now.max((full_at + time_of(units, self.rate)).checked_sub(self.burst).unwrap_or(now))
+        now.max((full_at + refill_time(units, self.rate)).checked_sub(self.burst).unwrap_or(now))
     }
 
     /// The used fraction of the burst. It is above 1 while callers wait.
-    pub fn used(&self, now: Instant) -> f64 {
+    pub fn utilization(&self, now: Instant) -> f64 {
         let full_at = self.full_at.lock().unwrap_or(now);
         full_at.saturating_duration_since(now).div_duration_f64(self.burst)
     }
@@ -51,12 +51,12 @@ impl RateLimit {
 
     /// Charges units that bypassed the limit. They delay later callers by at most one burst's refill time; otherwise a
     /// long overuse would lock everyone else out.
-    pub fn overdraw(&self, now: Instant, units: u64) {
+    pub fn charge(&self, now: Instant, units: u64) {
         let most = now + self.burst * 2;
-        self.push(now, |full_at| full_at.max(most.min(full_at + time_of(units, self.rate))));
+        self.advance_full_at(now, |full_at| full_at.max(most.min(full_at + refill_time(units, self.rate))));
     }
 
-    fn push(&self, now: Instant, later: impl FnOnce(Instant) -> Instant) -> Instant {
+    fn advance_full_at(&self, now: Instant, later: impl FnOnce(Instant) -> Instant) -> Instant {
         let mut full_at = self.full_at.lock();
         let after = later(full_at.map_or(now, |full_at| full_at.max(now)));
         *full_at = Some(after);
@@ -64,7 +64,7 @@ impl RateLimit {
     }
 }
 
-fn time_of(units: u64, rate: u64) -> Duration {
+fn refill_time(units: u64, rate: u64) -> Duration {
     let nanoseconds = u128::from(units) * 1_000_000_000 / u128::from(rate.max(1));
     Duration::from_nanos(u64::try_from(nanoseconds).unwrap_or(u64::MAX))
 }
@@ -78,13 +78,13 @@ mod tests {
         let budget = RateLimit::new(10, 3);
         let begin = Instant::now();
         let at = |millis| begin + Duration::from_millis(millis);
-        let times: Vec<Instant> = (0..5).map(|_| budget.take(begin)).collect();
+        let times: Vec<Instant> = (0..5).map(|_| budget.reserve(begin)).collect();
         assert_eq!(times, [at(0), at(0), at(0), at(100), at(200)]);
-        assert!((budget.used(at(350)) - 0.5).abs() < 0.01);
+        assert!((budget.utilization(at(350)) - 0.5).abs() < 0.01);
         // Two periods later two tokens have been refilled, but both were already reserved.
-        assert_eq!(budget.take(at(200)), at(300));
+        assert_eq!(budget.reserve(at(200)), at(300));
         // After a long rest there is one burst, not more.
-        let times: Vec<Instant> = (0..4).map(|_| budget.take(at(60_000))).collect();
+        let times: Vec<Instant> = (0..4).map(|_| budget.reserve(at(60_000))).collect();
         assert_eq!(times, [at(60_000), at(60_000), at(60_000), at(60_100)]);
     }
 
@@ -93,13 +93,13 @@ mod tests {
         let budget = RateLimit::new(10, 20);
         let begin = Instant::now();
         let at = |millis| begin + Duration::from_millis(millis);
-        budget.overdraw(begin, 25);
-        assert_eq!(budget.take_many(begin, 5), at(1_000));
-        budget.overdraw(begin, 1_000_000);
-        assert_eq!(budget.take_many(begin, 5), at(2_500));
+        budget.charge(begin, 25);
+        assert_eq!(budget.reserve_many(begin, 5), at(1_000));
+        budget.charge(begin, 1_000_000);
+        assert_eq!(budget.reserve_many(begin, 5), at(2_500));
         // Earlier reservations stay valid.
-        budget.take_many(begin, 100);
-        budget.overdraw(begin, 1);
-        assert_eq!(budget.take_many(begin, 5), at(13_000));
+        budget.reserve_many(begin, 100);
+        budget.charge(begin, 1);
+        assert_eq!(budget.reserve_many(begin, 5), at(13_000));
     }
 }

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_k8s_client::{FailedRequest, answered, pause};
+use holdfast_k8s_client::{FailedRequest, pause, with_timeout};
 use holdfast_k8s_objects::Kind;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::reasons::EventReason;
@@ -23,7 +23,7 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use super::claims::{Claims, PoolClaims};
-use super::ended::Ended;
+use super::ended::SessionEnd;
 use super::prerequisites::Unfit;
 use super::restored::Restored;
 use super::waiting_pools::WaitingPools;
@@ -55,12 +55,12 @@ impl<L: Ledger> Adoption<L> {
 
     /// Starts adoption unless it was started before. From then on the ledger allocates no address until adoption is
     /// complete. Returns whether it is complete already.
-    pub async fn begin(&self) -> Result<bool, Ended> {
+    pub async fn begin(&self) -> Result<bool, SessionEnd> {
         if let Some(is_complete) = self.ledger.read(|ledger| ledger.tables().adoption().map(|row| row.complete)) {
             return Ok(is_complete);
         }
         match self.propose(Adopt::Begin { mode: self.mode }).await? {
-            Some(why) => Err(Ended::Unfit(Unfit::Refused { why })),
+            Some(why) => Err(SessionEnd::Unfit(Unfit::Refused { why })),
             None => Ok(false),
         }
     }
@@ -69,13 +69,13 @@ impl<L: Ledger> Adoption<L> {
     pub async fn complete(&self, reconciler: &Reconciler<L>, services: &Services<L>) -> Result<(), Deposed> {
         self.feedback.report.enter(Phase::Adopting);
         let is_restored = self.claims().is_restored();
-        self.await_version().await;
+        self.wait_for_cluster_version().await;
         if is_restored {
             self.update_pools().await?;
         }
-        self.declare(reconciler).await?;
+        self.reconcile_pools_and_nodes(reconciler).await?;
         let mut failures = 0;
-        while is_restored && let Some(why) = self.make_way(services).await? {
+        while is_restored && let Some(why) = self.activate_claimed_ranges(services).await? {
             warn!(why, "import of existing allocations is blocked");
             self.feedback.report.failed(&why);
             sleep(pause(failures)).await;
@@ -83,18 +83,18 @@ impl<L: Ledger> Adoption<L> {
             self.update_pools().await?;
         }
         let mut passed_over = PassedOver::default();
-        let (items, left_out) = self.claimed(services).await;
+        let (items, left_out) = self.collect_claims(services).await;
         for (pool, why) in left_out {
-            self.pass_over(pool, why, &mut passed_over);
+            self.report_skipped_claim(pool, why, &mut passed_over);
         }
         if is_restored {
             self.update_egress_nodes(reconciler, &items[3]).await?;
-            self.overrule(items, &mut passed_over).await?;
+            self.adopt_after_restore(items, &mut passed_over).await?;
             self.delete_vanished_egresses(reconciler).await?;
             // Ranges that a pool kept only for the claims are leaving again.
             self.update_pools().await?;
         } else {
-            self.hold(&items.concat(), &mut passed_over).await?;
+            self.adopt_claims(&items.concat(), &mut passed_over).await?;
         }
         self.propose(Adopt::End).await?;
         // A leader that is deposed before this does not know the result, and the next one repeats the adoption.
@@ -105,7 +105,7 @@ impl<L: Ledger> Adoption<L> {
     }
 
     /// A new cluster begins at version 1, which would refuse exclusions and give out the addresses of Nodes.
-    async fn await_version(&self) {
+    async fn wait_for_cluster_version(&self) {
         let is_settled = || {
             self.ledger
                 .read(|it| rules::avoids_conflicts(it.tables().clock().rules) || it.tables().settings().rules_hold == 1)
@@ -130,16 +130,16 @@ impl<L: Ledger> Adoption<L> {
     }
 
     /// All claims in the order of their adoption, and the entries that cannot be adopted.
-    async fn claimed(&self, services: &Services<L>) -> ([Vec<AdoptItem>; 4], Vec<(Key, String)>) {
+    async fn collect_claims(&self, services: &Services<L>) -> ([Vec<AdoptItem>; 4], Vec<(Key, String)>) {
         let claims = self.claims();
-        let PoolClaims { used, others, left_out } = claims.of_pools();
+        let PoolClaims { used, others, left_out } = claims.collect_from_pools();
         let (mut running, mut external) = (Vec::new(), Vec::new());
         if self.mode == Mode::Standalone {
             // A restored ledger may refuse the entry of a Pod, so every Pod makes its own claim there.
             let is_restored = claims.is_restored();
-            running = claims.of_running_pods(used.iter().chain(&others).filter(|_| !is_restored));
-            external = services.to_adopt().await;
-            external.extend(claims.of_egresses());
+            running = claims.collect_from_running_pods(used.iter().chain(&others).filter(|_| !is_restored));
+            external = services.collect_claims().await;
+            external.extend(claims.collect_from_egresses());
         }
         ([used, running, others, external], left_out)
     }
@@ -148,15 +148,15 @@ impl<L: Ledger> Adoption<L> {
     /// which adoption rejects. Nothing is at risk here, because the claims of all Pods follow.
     async fn update_pools(&self) -> Result<(), Deposed> {
         for kind in [Kind::IpPool, Kind::ExternalIpPool] {
-            let mut pools = self.objects.cache.all(kind);
+            let mut pools = self.objects.cache.list(kind);
             // Of two pools that overlap, the older one takes effect.
             pools.sort_by_key(|(_, live)| live.object.as_ref().ok().and_then(|it| it.metadata().creation_timestamp));
             for (_, live) in pools {
-                let Some(put) = live.asked_pool() else { continue };
+                let Some(put) = live.desired_pool() else { continue };
                 let known = self.ledger.read(|it| Some(it.tables().pools().get(&put.pool)?.wanted.ranges.clone()));
                 if known.is_none_or(|ranges| ranges != put.ranges) {
                     // The reconciler reports a refusal later.
-                    self.act(Action::PutPool(put)).await?;
+                    self.propose_with_retry(Action::PutPool(put)).await?;
                 }
             }
         }
@@ -164,34 +164,35 @@ impl<L: Ledger> Adoption<L> {
     }
 
     /// Puts the ranges with claimed addresses into effect. Returns why adoption is blocked, if it is.
-    async fn make_way(&self, services: &Services<L>) -> Result<Option<String>, Deposed> {
+    async fn activate_claimed_ranges(&self, services: &Services<L>) -> Result<Option<String>, Deposed> {
         if self.ledger.read(|it| it.tables().pools().values().all(|row| row.waiting.is_none())) {
             return Ok(None);
         }
-        let gone = match self.vanished_pools().await {
+        let gone = match self.find_deleted_pools().await {
             Ok(gone) => gone,
             Err(error) => return Ok(Some(error.to_string())),
         };
         let restored = Restored { claims: self.claims() };
-        let ([used, running, others, external], _) = self.claimed(services).await;
+        let ([used, running, others, external], _) = self.collect_claims(services).await;
         // A Pod does not say which pool gave its address, so the ledger's record wins if there is one.
-        let items = [used, restored.unrecorded(running), others, external].concat();
-        let in_use = self.claims().addresses_of_pods();
-        let (actions, outdated) = self.ledger.read(|it| WaitingPools::new(it, self.mode).way(&items, in_use, &gone));
+        let items = [used, restored.filter_unrecorded(running), others, external].concat();
+        let in_use = self.claims().list_pod_addresses();
+        let (actions, outdated) =
+            self.ledger.read(|it| WaitingPools::new(it, self.mode).plan_activation(&items, in_use, &gone));
         for action in actions {
-            if let Some(why) = self.act(action).await? {
+            if let Some(why) = self.propose_with_retry(action).await? {
                 warn!(why, "failed to update a pool in the restored ledger; leaving it unchanged");
             }
         }
-        self.revoke(&outdated).await?;
+        self.revoke_grants(&outdated).await?;
         // Even if nothing was revoked, this lets the pools take effect: R16.38.
         self.propose(Adopt::Revoke(Vec::new())).await?;
-        let items = restored.unrecorded(self.claimed(services).await.0.concat());
-        Ok(self.ledger.read(|it| WaitingPools::new(it, self.mode).obstacle(&items)))
+        let items = restored.filter_unrecorded(self.collect_claims(services).await.0.concat());
+        Ok(self.ledger.read(|it| WaitingPools::new(it, self.mode).find_blocker(&items)))
     }
 
     /// The ledger's pools whose deletion the API server confirms.
-    async fn vanished_pools(&self) -> Result<BTreeSet<PoolId>, FailedRequest> {
+    async fn find_deleted_pools(&self) -> Result<BTreeSet<PoolId>, FailedRequest> {
         let pools: Vec<PoolId> = self.ledger.read(|ledger| {
             let ours = ledger.tables().pools().iter().filter(|(_, row)| row.source == Source::Kubernetes);
             ours.map(|(pool, _)| pool.clone()).collect()
@@ -200,7 +201,7 @@ impl<L: Ledger> Adoption<L> {
         for pool in pools {
             let key = Key::pool(&pool);
             if self.objects.cache.uid(&key).is_none()
-                && answered(self.objects.fetch(&key)).await.map_err(|error| error.with_context(&key))?.is_err()
+                && with_timeout(self.objects.fetch(&key)).await.map_err(|error| error.with_context(&key))?.is_err()
             {
                 gone.insert(pool);
             }
@@ -211,7 +212,7 @@ impl<L: Ledger> Adoption<L> {
     /// A Node that hosts an egress IP must not lose it for the labels, the selectors or a drain of the backup.
     async fn update_egress_nodes(&self, reconciler: &Reconciler<L>, claims: &[AdoptItem]) -> Result<(), Deposed> {
         for kind in [Kind::ExternalIpPool, Kind::Node] {
-            reconciler.pass(self.objects.cache.keys(kind)).await?;
+            reconciler.reconcile_keys(self.objects.cache.keys(kind)).await?;
         }
         let placements =
             claims.iter().flat_map(|it| if let AdoptItem::Egress { placed, .. } = it { &placed[..] } else { &[] });
@@ -220,7 +221,7 @@ impl<L: Ledger> Adoption<L> {
         for (_, node) in placements {
             if is_drained(node) {
                 info!(%node, "ending the backup's drain of a Node that hosts an egress IP");
-                self.act(Action::Undrain(Undrain { node: node.clone() })).await?;
+                self.propose_with_retry(Action::Undrain(Undrain { node: node.clone() })).await?;
             }
         }
         Ok(())
@@ -229,7 +230,7 @@ impl<L: Ledger> Adoption<L> {
     /// The gateway resumes when the adoption ends. By then no Egress of the backup may select the Pods of another.
     async fn delete_vanished_egresses(&self, reconciler: &Reconciler<L>) -> Result<(), Deposed> {
         for failures in 0.. {
-            let mut vanished = reconciler.unlisted();
+            let mut vanished = reconciler.find_unlisted();
             vanished.retain(|key| key.kind == Kind::Egress);
             if vanished.is_empty() {
                 break;
@@ -243,18 +244,22 @@ impl<L: Ledger> Adoption<L> {
     }
 
     /// Adopts claims into a restored ledger. Addresses in use are first revoked from any other recorded holder.
-    async fn overrule(&self, items: [Vec<AdoptItem>; 4], passed_over: &mut PassedOver) -> Result<(), Deposed> {
+    async fn adopt_after_restore(
+        &self,
+        items: [Vec<AdoptItem>; 4],
+        passed_over: &mut PassedOver,
+    ) -> Result<(), Deposed> {
         let restored = Restored { claims: self.claims() };
         let [used, running, others, external] = &items;
-        let revoked = restored.to_revoke(used.iter().chain(running).chain(external).collect(), others);
-        self.revoke(&revoked).await?;
+        let revoked = restored.find_grants_to_revoke(used.iter().chain(running).chain(external).collect(), others);
+        self.revoke_grants(&revoked).await?;
         for part in items {
-            self.hold(&restored.unrecorded(part), passed_over).await?;
+            self.adopt_claims(&restored.filter_unrecorded(part), passed_over).await?;
         }
         Ok(())
     }
 
-    async fn revoke(&self, revoked: &[(IpAddr, Holder)]) -> Result<(), Deposed> {
+    async fn revoke_grants(&self, revoked: &[(IpAddr, Holder)]) -> Result<(), Deposed> {
         for entry in revoked.chunks(ENTRY_MAX) {
             if let Some(why) = self.propose(Adopt::Revoke(entry.to_vec())).await? {
                 warn!(why, "failed to reassign in-use addresses; keeping their owners and listing them as conflicts");
@@ -263,7 +268,7 @@ impl<L: Ledger> Adoption<L> {
         Ok(())
     }
 
-    async fn hold(&self, items: &[AdoptItem], passed_over: &mut PassedOver) -> Result<(), Deposed> {
+    async fn adopt_claims(&self, items: &[AdoptItem], passed_over: &mut PassedOver) -> Result<(), Deposed> {
         info!(items = items.len(), "importing existing allocations from the Kubernetes API");
         let mut entries: VecDeque<Vec<AdoptItem>> = items.chunks(ENTRY_MAX).map(<[AdoptItem]>::to_vec).collect();
         while let Some(mut entry) = entries.pop_front() {
@@ -277,7 +282,7 @@ impl<L: Ledger> Adoption<L> {
                 }
                 Some(why) => {
                     for item in &entry {
-                        self.pass_over(claimant(item), format!("{why}: {item:?}"), passed_over);
+                        self.report_skipped_claim(claimant_key(item), format!("{why}: {item:?}"), passed_over);
                     }
                 }
             }
@@ -286,12 +291,12 @@ impl<L: Ledger> Adoption<L> {
     }
 
     /// Reconciles pools and Nodes until the ledger has recorded or rejected each.
-    async fn declare(&self, reconciler: &Reconciler<L>) -> Result<(), Deposed> {
+    async fn reconcile_pools_and_nodes(&self, reconciler: &Reconciler<L>) -> Result<(), Deposed> {
         for kind in [Kind::IpPool, Kind::ExternalIpPool, Kind::Node] {
             let mut failures = 0;
             loop {
                 let keys = self.objects.cache.keys(kind).into_iter();
-                let unknown: Vec<Key> = keys.filter(|key| !self.is_decided(key)).collect();
+                let unknown: Vec<Key> = keys.filter(|key| !self.is_recorded_or_refused(key)).collect();
                 if unknown.is_empty() {
                     break;
                 }
@@ -299,23 +304,23 @@ impl<L: Ledger> Adoption<L> {
                     sleep(pause(failures)).await;
                 }
                 failures += 1;
-                reconciler.pass(unknown).await?;
+                reconciler.reconcile_keys(unknown).await?;
             }
         }
         Ok(())
     }
 
-    fn is_decided(&self, key: &Key) -> bool {
+    fn is_recorded_or_refused(&self, key: &Key) -> bool {
         let is_known = key.object().is_some_and(|object| self.ledger.read(|ledger| ledger.recorded(&object).is_some()));
         is_known || self.feedback.refusal(key).is_some()
     }
 
     async fn propose(&self, adopt: Adopt) -> Result<Option<String>, Deposed> {
-        self.act(Action::Adopt(adopt)).await
+        self.propose_with_retry(Action::Adopt(adopt)).await
     }
 
     /// Proposes until there is an outcome, and reports its conflicts. Returns the rejection, if any.
-    async fn act(&self, action: Action) -> Result<Option<String>, Deposed> {
+    async fn propose_with_retry(&self, action: Action) -> Result<Option<String>, Deposed> {
         let (action, mut failures) = (self.with_exclusions(action), 0);
         loop {
             match self.ledger.propose(vec![action.clone()]).await {
@@ -343,13 +348,13 @@ impl<L: Ledger> Adoption<L> {
     fn report_conflict(&self, note: &Note) {
         let Note::Conflict(conflict) = note else { return };
         warn!(%conflict, "an existing allocation conflicts with the ledger");
-        let about = about(conflict);
+        let about = conflict_event_target(conflict);
         let uid = self.uid(&about);
         self.feedback.recorder.record(Event::new(about, uid, EventReason::AdoptConflict, conflict.to_string()));
     }
 
     /// Reports a claim that is skipped because it is invalid or has no owner.
-    fn pass_over(&self, about: Key, why: String, passed_over: &mut PassedOver) {
+    fn report_skipped_claim(&self, about: Key, why: String, passed_over: &mut PassedOver) {
         let note = format!("not imported: {why}");
         warn!(object = %about, "{note}");
         let uid = self.uid(&about);
@@ -363,7 +368,7 @@ impl<L: Ledger> Adoption<L> {
 }
 
 /// The object that makes a claim.
-fn claimant(item: &AdoptItem) -> Key {
+fn claimant_key(item: &AdoptItem) -> Key {
     match item {
         AdoptItem::Address { pool, .. } => Key::pool(pool),
         AdoptItem::Egress { put, .. } => Key::cluster(Kind::Egress, put.name.clone()),
@@ -371,7 +376,7 @@ fn claimant(item: &AdoptItem) -> Key {
 }
 
 /// The object whose Events report a conflict: the one whose claim failed, or the pool if that has no Events.
-fn about(conflict: &Conflict) -> Key {
+fn conflict_event_target(conflict: &Conflict) -> Key {
     match &conflict.claimed_by {
         Holder::Ordinal { id, .. } => Key::stateful_set(id),
         Holder::Egress { name } => Key::cluster(Kind::Egress, name.clone()),

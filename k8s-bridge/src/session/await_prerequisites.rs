@@ -22,14 +22,14 @@ use crate::ledger::Ledger;
 use crate::watch::Objects;
 
 /// The API server forgets an Event after an hour, so the Event is repeated.
-const REPEATED_AFTER: Duration = Duration::from_mins(10);
+const REPEAT_INTERVAL: Duration = Duration::from_mins(10);
 
 /// Returns once this Raft cluster holds the Lease and the mode's prerequisites are met.
 ///
 /// Before adoption has completed, it fails at once: an operator is installing the controller and can act. After that,
 /// workloads depend on the ledger, so it waits until the cause is gone. It always waits for a Lease that another Raft
 /// cluster holds.
-pub async fn until_fit<L: Ledger>(
+pub async fn wait_until_met<L: Ledger>(
     ledger: &L,
     client: &Client,
     lease: &GroupLease,
@@ -39,14 +39,14 @@ pub async fn until_fit<L: Ledger>(
     report.enter(Phase::Checking);
     let mut warning = None;
     let mut failures = 0;
-    while let Err(unfit) = check(ledger, client, lease, mode, report).await {
+    while let Err(unfit) = acquire_lease_and_check(ledger, client, lease, mode, report).await {
         let is_other_group = matches!(unfit, Unfit::OtherGroup { .. });
         let has_adopted = ledger.read(|it| it.tables().adoption().is_some_and(|row| row.complete || row.restored));
         if !is_other_group && !has_adopted {
             return Err(unfit);
         }
-        report.unfit(&unfit);
-        warning.get_or_insert_with(|| Warning::new(client, report)).give(&unfit);
+        report.record_preflight_failure(&unfit);
+        warning.get_or_insert_with(|| Warning::new(client, report)).emit(&unfit);
         sleep(if is_other_group { RENEWAL } else { pause(failures) }).await;
         failures += 1;
     }
@@ -57,7 +57,7 @@ pub async fn until_fit<L: Ledger>(
 }
 
 /// Returns once a prerequisite is no longer met. It checks once per `period`.
-pub async fn until_unfit(client: &Client, mode: Mode, period: Duration, report: &Report) -> Unfit {
+pub async fn wait_until_unmet(client: &Client, mode: Mode, period: Duration, report: &Report) -> Unfit {
     loop {
         sleep(period).await;
         if let Err(unfit) = prerequisites::check(client, mode, report).await {
@@ -66,14 +66,14 @@ pub async fn until_unfit(client: &Client, mode: Mode, period: Duration, report: 
     }
 }
 
-async fn check<L: Ledger>(
+async fn acquire_lease_and_check<L: Ledger>(
     ledger: &L,
     client: &Client,
     lease: &GroupLease,
     mode: Mode,
     report: &Report,
 ) -> Result<(), Unfit> {
-    take(lease, report).await?;
+    acquire_lease(lease, report).await?;
     prerequisites::check(client, mode, report).await?;
     match ledger.read(|ledger| ledger.tables().adoption().map(|row| row.mode)) {
         Some(recorded) if recorded != mode => Err(Unfit::OtherMode { recorded, asked: mode }),
@@ -82,7 +82,7 @@ async fn check<L: Ledger>(
 }
 
 /// Retries until the API server responds.
-async fn take(lease: &GroupLease, report: &Report) -> Result<(), Unfit> {
+async fn acquire_lease(lease: &GroupLease, report: &Report) -> Result<(), Unfit> {
     let mut failures = 0;
     loop {
         match lease.take().await {
@@ -117,9 +117,9 @@ impl Warning {
 
     /// Warns if the cause is new, or if the last warning is old. The text alone may change with each heartbeat of
     /// antrea-controller.
-    fn give(&mut self, unfit: &Unfit) {
+    fn emit(&mut self, unfit: &Unfit) {
         let cause = discriminant(unfit);
-        if self.last.is_some_and(|(last, at)| last == cause && at.elapsed() < REPEATED_AFTER) {
+        if self.last.is_some_and(|(last, at)| last == cause && at.elapsed() < REPEAT_INTERVAL) {
             return;
         }
         self.last = Some((cause, Instant::now()));

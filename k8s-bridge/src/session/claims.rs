@@ -60,18 +60,18 @@ impl<L: Ledger> Claims<'_, L> {
     }
 
     /// The claims of entries of `IPPool.status`.
-    pub fn of_pools(&self) -> PoolClaims {
+    pub fn collect_from_pools(&self) -> PoolClaims {
         let mut claims = PoolClaims::default();
         let mut reserved = Vec::new();
-        for (key, live) in self.cache.all(Kind::IpPool) {
+        for (key, live) in self.cache.list(Kind::IpPool) {
             let pool = PoolId { kind: PoolKind::IpPool, name: key.name.clone() };
             for item in listed_items(&live.status) {
-                match self.read(item) {
-                    Ok((_, by)) if self.mode == Mode::Antrea && !self.is_wanted(&key.name, &by) => {}
+                match self.parse_entry(item) {
+                    Ok((_, by)) if self.mode == Mode::Antrea && !self.is_active_ordinal(&key.name, &by) => {}
                     Err(_) if self.mode == Mode::Antrea => {}
                     Ok((address, by)) => {
                         let item = AdoptItem::Address { pool: pool.clone(), address, by };
-                        match names_a_pod(&item) {
+                        match is_pod_claim(&item) {
                             _ if self.is_used(&item) => claims.used.push(item),
                             true => claims.others.push(item),
                             false => reserved.push(item),
@@ -97,12 +97,12 @@ impl<L: Ledger> Claims<'_, L> {
     ///
     /// An entry may have been dropped, name another owner, or belong to a pool that is not in effect. The address must
     /// still not be allocated to another owner.
-    pub fn of_running_pods<'b>(&self, entries: impl Iterator<Item = &'b AdoptItem>) -> Vec<AdoptItem> {
-        let claimed: BTreeSet<_> = entries.filter_map(pod_of).collect();
+    pub fn collect_from_running_pods<'b>(&self, entries: impl Iterator<Item = &'b AdoptItem>) -> Vec<AdoptItem> {
+        let claimed: BTreeSet<_> = entries.filter_map(claimed_pod).collect();
         let mut items = Vec::new();
-        for (key, live) in self.cache.all(Kind::Pod) {
+        for (key, live) in self.cache.list(Kind::Pod) {
             for address in addresses_in_use(&live) {
-                let Some(pool) = self.pool_of(address) else { continue };
+                let Some(pool) = self.find_pool(address) else { continue };
                 if claimed.contains(&(&pool, address, key.clone())) {
                     continue;
                 }
@@ -112,7 +112,7 @@ impl<L: Ledger> Claims<'_, L> {
                     uid: live.uid.clone(),
                     ..PodOwner::default()
                 };
-                let ordinal = if self.is_restored() { self.ordinal_of(&key, &pool) } else { None };
+                let ordinal = if self.is_restored() { self.find_ordinal_owner(&key, &pool) } else { None };
                 let by = ordinal.unwrap_or(AdoptedBy::Owner(Owner::Pod(owner)));
                 items.push(AdoptItem::Address { pool, address, by });
             }
@@ -121,45 +121,45 @@ impl<L: Ledger> Claims<'_, L> {
     }
 
     /// The IPs of all running Pods, whether or not they are in a pool.
-    pub fn addresses_of_pods(&self) -> BTreeSet<IpAddr> {
-        self.cache.all(Kind::Pod).into_iter().flat_map(|(_, live)| addresses_in_use(&live)).collect()
+    pub fn list_pod_addresses(&self) -> BTreeSet<IpAddr> {
+        self.cache.list(Kind::Pod).into_iter().flat_map(|(_, live)| addresses_in_use(&live)).collect()
     }
 
     /// Whether a grant belongs to a terminated Pod, or to an ordinal that has no Pod and no longer requests this pool.
     pub fn is_abandoned(&self, grant: &GrantRow) -> bool {
         match &grant.holder {
-            Holder::Pod { pod, source: Source::Kubernetes } => {
-                self.running(&by_name(&pod.namespace, &pod.name)).is_none_or(|(runs, _)| runs.uid != pod.uid)
-            }
+            Holder::Pod { pod, source: Source::Kubernetes } => self
+                .find_running_pod(&listed_pod(&pod.namespace, &pod.name))
+                .is_none_or(|(runs, _)| runs.uid != pod.uid),
             Holder::Ordinal { id, ordinal, .. } => {
-                let is_ours = self.ledger.recorded(&ObjectId::Reservation(id.clone())).is_some();
-                let pod = self.running(&by_name(&id.namespace, &id.pod_name(*ordinal)));
-                is_ours && pod.is_none() && !self.wants(id, *ordinal, &grant.pool.name)
+                let is_ours = self.ledger.recorded_uid(&ObjectId::Reservation(id.clone())).is_some();
+                let pod = self.find_running_pod(&listed_pod(&id.namespace, &id.pod_name(*ordinal)));
+                is_ours && pod.is_none() && !self.is_ordinal_requested(id, *ordinal, &grant.pool.name)
             }
             _ => false,
         }
     }
 
     /// The ordinal of a Pod, if the Pod uses this pool.
-    fn ordinal_of(&self, pod: &Key, pool: &PoolId) -> Option<AdoptedBy> {
-        let (pod, pools) = self.running(&by_name(&pod.namespace, &pod.name))?;
+    fn find_ordinal_owner(&self, pod: &Key, pool: &PoolId) -> Option<AdoptedBy> {
+        let (pod, pools) = self.find_running_pod(&listed_pod(&pod.namespace, &pod.name))?;
         let (id, ordinal) = pod.ordinal.clone().filter(|_| pools.contains(&pool.name))?;
         let uid = self.cache.uid(&Key::stateful_set(&id)).unwrap_or_default();
         Some(AdoptedBy::Ordinal { id, uid, ordinal, pod: Some(pod), pools })
     }
 
     /// The claims of Egresses: first those that are assigned to a Node, and otherwise the oldest first.
-    pub fn of_egresses(&self) -> Vec<AdoptItem> {
-        let egresses = self.cache.all(Kind::Egress).into_iter();
-        let mut items: Vec<_> = egresses.filter_map(|(key, live)| of_egress(key, &live)).collect();
+    pub fn collect_from_egresses(&self) -> Vec<AdoptItem> {
+        let egresses = self.cache.list(Kind::Egress).into_iter();
+        let mut items: Vec<_> = egresses.filter_map(|(key, live)| build_egress_claim(key, &live)).collect();
         items.sort_by(|(a, _), (b, _)| a.cmp(b));
         items.into_iter().map(|(_, item)| item).collect()
     }
 
     /// Parses an entry into its address and owner. Fails if the owner does not exist.
-    fn read(&self, item: &Value) -> Result<(IpAddr, AdoptedBy), EntryError> {
+    fn parse_entry(&self, item: &Value) -> Result<(IpAddr, AdoptedBy), EntryError> {
         let ListedAddress { address, owner } = ListedAddress::read(item).map_err(EntryError::Malformed)?;
-        let pod = owner.pod.as_ref().and_then(|pod| self.running(pod));
+        let pod = owner.pod.as_ref().and_then(|pod| self.find_running_pod(pod));
         if let Some(set) = &owner.stateful_set {
             let id = StatefulSetId { namespace: set.namespace.clone(), name: set.name.clone() };
             let uid = self.cache.uid(&Key::stateful_set(&id));
@@ -181,7 +181,7 @@ impl<L: Ledger> Claims<'_, L> {
     }
 
     /// The Pod that an entry names, if it runs, with the pools that its own annotation names.
-    fn running(&self, pod: &ListedPod) -> Option<(PodOwner, Vec<Name>)> {
+    fn find_running_pod(&self, pod: &ListedPod) -> Option<(PodOwner, Vec<Name>)> {
         let key = Key::pod(&pod.namespace, &pod.name);
         let live = self.cache.get(&key)?;
         let object = live.object.as_ref().ok()?;
@@ -207,13 +207,13 @@ impl<L: Ledger> Claims<'_, L> {
     }
 
     /// Whether an owner is an ordinal that requests this pool, or whose Pod runs.
-    fn is_wanted(&self, pool: &Name, by: &AdoptedBy) -> bool {
+    fn is_active_ordinal(&self, pool: &Name, by: &AdoptedBy) -> bool {
         let AdoptedBy::Ordinal { id, ordinal, pod, .. } = by else { return false };
-        pod.is_some() || self.wants(id, *ordinal, pool)
+        pod.is_some() || self.is_ordinal_requested(id, *ordinal, pool)
     }
 
     /// Whether a StatefulSet wants an address of this pool for an ordinal.
-    fn wants(&self, id: &StatefulSetId, ordinal: u32, pool: &Name) -> bool {
+    fn is_ordinal_requested(&self, id: &StatefulSetId, ordinal: u32, pool: &Name) -> bool {
         let spec = || {
             let live = self.cache.get(&Key::stateful_set(id))?;
             let namespace = self.cache.namespace(&id.namespace);
@@ -230,34 +230,36 @@ impl<L: Ledger> Claims<'_, L> {
 
     /// Whether the Pod that a claim is for runs with the address.
     fn is_used(&self, item: &AdoptItem) -> bool {
-        let Some((_, address, pod)) = pod_of(item) else { return false };
+        let Some((_, address, pod)) = claimed_pod(item) else { return false };
         self.cache.get(&pod).is_some_and(|live| addresses_in_use(&live).contains(&address))
     }
 
     /// The IPPool whose ranges in effect contain an address. In a restored ledger, pending ranges count too.
-    fn pool_of(&self, address: IpAddr) -> Option<PoolId> {
+    fn find_pool(&self, address: IpAddr) -> Option<PoolId> {
         let is_restored = self.is_restored();
         self.ledger.read(|ledger| {
             let pools = || ledger.tables().pools().iter().filter(|(id, _)| id.kind == PoolKind::IpPool);
-            let found = pools().find(|(_, row)| has(&row.ranges, address)).or_else(|| {
+            let found = pools().find(|(_, row)| ranges_contain(&row.ranges, address)).or_else(|| {
                 let mut waiting = pools().filter(|(_, row)| is_restored && row.waiting.is_some());
-                waiting.find(|(_, row)| pool_spec::usable_in(self.mode, &row.wanted).is_ok_and(|it| has(&it, address)))
+                waiting.find(|(_, row)| {
+                    pool_spec::usable_in(self.mode, &row.wanted).is_ok_and(|it| ranges_contain(&it, address))
+                })
             });
             found.map(|(id, _)| id.clone())
         })
     }
 }
 
-fn by_name(namespace: &Name, name: &Name) -> ListedPod {
+fn listed_pod(namespace: &Name, name: &Name) -> ListedPod {
     ListedPod { name: name.clone(), namespace: namespace.clone(), container_id: None, if_name: None }
 }
 
-pub(super) fn has(ranges: &[Range], address: IpAddr) -> bool {
+pub(super) fn ranges_contain(ranges: &[Range], address: IpAddr) -> bool {
     ranges.iter().any(|range| range.contains(address))
 }
 
 /// The addresses of a claim, with their pools. For an Egress, only pool addresses that a Node hosts.
-pub(super) fn addresses(item: &AdoptItem) -> Vec<(PoolId, IpAddr)> {
+pub(super) fn claimed_addresses(item: &AdoptItem) -> Vec<(PoolId, IpAddr)> {
     match item {
         AdoptItem::Address { pool, address, .. } => vec![(pool.clone(), *address)],
         AdoptItem::Egress { put, placed, .. } => {
@@ -269,7 +271,7 @@ pub(super) fn addresses(item: &AdoptItem) -> Vec<(PoolId, IpAddr)> {
 }
 
 /// Whether a claim is for a Pod that exists.
-pub(super) fn names_a_pod(item: &AdoptItem) -> bool {
+pub(super) fn is_pod_claim(item: &AdoptItem) -> bool {
     let AdoptItem::Address { by, .. } = item else { return false };
     matches!(by, AdoptedBy::Ordinal { pod: Some(_), .. } | AdoptedBy::Owner(Owner::Pod(_)))
 }
@@ -285,7 +287,7 @@ fn addresses_in_use(pod: &Live) -> Vec<IpAddr> {
 }
 
 /// The pool and the address of a claim, and the Pod that uses the address or is to use it.
-pub(super) fn pod_of(item: &AdoptItem) -> Option<(&PoolId, IpAddr, Key)> {
+pub(super) fn claimed_pod(item: &AdoptItem) -> Option<(&PoolId, IpAddr, Key)> {
     let AdoptItem::Address { pool, address, by } = item else { return None };
     let pod = match by {
         AdoptedBy::Ordinal { pod: Some(pod), .. } | AdoptedBy::Owner(Owner::Pod(pod)) => {
@@ -298,22 +300,22 @@ pub(super) fn pod_of(item: &AdoptItem) -> Option<(&PoolId, IpAddr, Key)> {
 }
 
 /// The claim of an Egress, with its sort key.
-fn of_egress(key: Key, live: &Live) -> Option<(impl Ord + use<>, AdoptItem)> {
+fn build_egress_claim(key: Key, live: &Live) -> Option<(impl Ord + use<>, AdoptItem)> {
     let Ok(Object::Egress(egress)) = &live.object else { return None };
     let created = egress.metadata.creation_timestamp;
-    let Some(Action::PutEgress(put)) = live.asked() else { return None };
+    let Some(Action::PutEgress(put)) = live.desired_action() else { return None };
     let named: BTreeSet<IpAddr> = put.items.iter().filter_map(|item| item.address).collect();
     // An address counts as the user's unless a controller wrote it, because a user's address is never taken away. A
     // controller that completes a user's list writes all of it, and is then its only writer.
     let is_chosen = put.items.len() == 1 && addresses_were_chosen(&egress.spec, &live.managers);
     let chosen = if is_chosen { named.into_iter().collect() } else { Vec::new() };
-    let placed = placed(&live.status);
+    let placed = parse_placements(&live.status);
     let order = (placed.is_empty(), created.is_none(), created, key);
     Some((order, AdoptItem::Egress { put, chosen, placed }))
 }
 
 /// The egress IPs in a status, each with its Node.
-fn placed(status: &Value) -> Vec<(IpAddr, Name)> {
+fn parse_placements(status: &Value) -> Vec<(IpAddr, Name)> {
     let pair = |value: &Value, ip: &str, node: &str| {
         let node = value.get(node)?.as_str().filter(|node| !node.is_empty())?;
         Some((address::parse(value.get(ip)?.as_str()?).ok()?, Name::from(node)))
@@ -345,8 +347,8 @@ mod tests {
             "metadata": {"name": "web", "uid": "1", "managedFields": [{"manager": "holdfast", "fieldsV1": fields}]},
             "spec": spec,
         });
-        let (_, live) = Egresses::keep(object).expect("is an Egress");
-        let (_, item) = of_egress(Key::cluster(Kind::Egress, "web".into()), &live).expect("it has a claim");
+        let (_, live) = Egresses::reduce_for_cache(object).expect("is an Egress");
+        let (_, item) = build_egress_claim(Key::cluster(Kind::Egress, "web".into()), &live).expect("it has a claim");
         let AdoptItem::Egress { chosen, .. } = item else { panic!("{item:?}") };
         chosen.iter().map(ToString::to_string).collect()
     }
@@ -367,8 +369,8 @@ mod tests {
         let spec =
             json!({"ipRanges": [{"cidr": "10.0.0.0/24"}], "subnetInfo": {"gateway": "10.0.0.1", "prefixLength": 24}});
         let (_, mut pool) =
-            IpPools::keep(json!({"metadata": {"name": "p", "uid": "1"}, "spec": spec})).expect("is kept");
-        let put = pool.asked().expect("it is declared");
+            IpPools::reduce_for_cache(json!({"metadata": {"name": "p", "uid": "1"}, "spec": spec})).expect("is kept");
+        let put = pool.desired_action().expect("it is declared");
         let listed = |ledger: &InMemory| {
             ledger.read(|ledger| {
                 let row = ledger.tables().pools().values().next().expect("there is a pool");
@@ -384,14 +386,14 @@ mod tests {
         assert_eq!(pool.status["ipAddresses"][0]["owner"], owner);
 
         let web = json!({"metadata": {"namespace": "db", "name": "web", "uid": "u"}});
-        let (_, web) = Pods::keep(serde_json::from_value(web).expect("is a Pod")).expect("is kept");
+        let (_, web) = Pods::reduce_for_cache(serde_json::from_value(web).expect("is a Pod")).expect("is kept");
         let cache = Cache::default();
         cache.apply(Key::cluster(Kind::IpPool, "p".into()), Arc::new(pool));
         cache.apply(Key::pod(&"db".into(), &"web".into()), Arc::new(web));
         let next = InMemory::new();
         next.apply(vec![Action::Adopt(Adopt::Begin { mode: Mode::Standalone }), put]);
         let ledger = TermLedger::new(next.clone(), 1, "next");
-        let claims = Claims { ledger: &ledger, cache: &cache, mode: Mode::Standalone }.of_pools();
+        let claims = Claims { ledger: &ledger, cache: &cache, mode: Mode::Standalone }.collect_from_pools();
         next.apply(vec![Action::Adopt(Adopt::Held(claims.others)), Action::Adopt(Adopt::End)]);
         next.attach("web", "u", "eth0");
         assert_eq!(listed(&next), listed(&former));
@@ -403,11 +405,12 @@ mod tests {
             let entry = json!({"ipAddress": "10.0.0.2", "owner": {"name": "vm"}});
             let usage = json!({"total": 20, "used": used});
             let status = json!({"ipAddresses": [entry], "usage": usage, "holdfast": {"cluster": "c", "index": 5}});
-            let (_, live) = IpPools::keep(json!({"metadata": {"name": "p"}, "status": status})).expect("is kept");
+            let (_, live) =
+                IpPools::reduce_for_cache(json!({"metadata": {"name": "p"}, "status": status})).expect("is kept");
             let cache = Cache::default();
             cache.apply(Key::cluster(Kind::IpPool, "p".into()), Arc::new(live));
             let ledger = TermLedger::new(InMemory::new(), 1, "former");
-            Claims { ledger: &ledger, cache: &cache, mode: Mode::Standalone }.of_pools().left_out
+            Claims { ledger: &ledger, cache: &cache, mode: Mode::Standalone }.collect_from_pools().left_out
         };
         assert_eq!(left_out(1), []);
         let [(pool, why)] = &left_out(8)[..] else { panic!("one is expected") };

@@ -4,7 +4,7 @@ use super::prerequisites::Unfit;
 use crate::ledger::term_ledger::Deposed;
 
 /// Why a leader session ended.
-pub enum Ended {
+pub enum SessionEnd {
     /// This replica no longer leads.
     Deposed,
     /// A prerequisite of the mode is not met.
@@ -13,8 +13,8 @@ pub enum Ended {
     Failed,
 }
 
-impl From<Deposed> for Ended {
-    fn from(Deposed: Deposed) -> Ended {
-        Ended::Deposed
+impl From<Deposed> for SessionEnd {
+    fn from(Deposed: Deposed) -> SessionEnd {
+        SessionEnd::Deposed
     }
 }

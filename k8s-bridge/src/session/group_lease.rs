@@ -13,9 +13,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_k8s_client::{PATIENCE, answered, or_absent};
+use holdfast_k8s_client::{REQUEST_TIMEOUT, or_absent, with_timeout};
 use holdfast_k8s_objects::FIELD_MANAGER;
-use holdfast_k8s_preflight::group_lease::REPLICA;
+use holdfast_k8s_preflight::group_lease::REPLICA_ANNOTATION;
 use http::{Method, Request};
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
@@ -34,11 +34,11 @@ pub use holdfast_k8s_preflight::group_lease::{DURATION, Holder, NAME, NAMESPACE,
 /// The interval between renewals, and between checks of another Raft cluster's Lease.
 pub const RENEWAL: Duration = Duration::from_secs(5);
 /// How long after a renewal the holder may still send writes.
-const WRITES: Duration = DURATION.saturating_sub(PATIENCE);
+const WRITE_WINDOW: Duration = DURATION.saturating_sub(REQUEST_TIMEOUT);
 /// How long a write waits for the next renewal before it fails.
-const WRITE_PATIENCE: Duration = Duration::from_secs(3);
+const RENEWAL_WAIT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The delay after a failed renewal.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The most consecutive conflicts after which a renewal is retried.
 const CONFLICTS_MAX: u32 = 5;
 
@@ -74,7 +74,7 @@ impl GroupLease {
         if self.writes_until.borrow().is_some() {
             Ok(Ok(()))
         } else {
-            answered(self.renew()).await.map_err(|error| error.to_string())
+            with_timeout(self.renew()).await.map_err(|error| error.to_string())
         }
     }
 
@@ -86,12 +86,12 @@ impl GroupLease {
         let mut wait = RENEWAL;
         loop {
             sleep(wait).await;
-            wait = match answered(self.renew()).await {
+            wait = match with_timeout(self.renew()).await {
                 Ok(Ok(())) => RENEWAL,
                 Ok(Err(holder)) => return holder,
                 Err(error) => {
                     report.failed(&format!("Lease {NAMESPACE}/{NAME}: {error}"));
-                    RETRY
+                    RETRY_DELAY
                 }
             };
         }
@@ -110,7 +110,7 @@ impl GroupLease {
             }
             Ok::<_, kube::Error>(())
         };
-        drop(timeout(WRITE_PATIENCE, released).await);
+        drop(timeout(RENEWAL_WAIT_TIMEOUT, released).await);
     }
 
     /// A client that sends writes only while this Raft cluster holds the Lease. Reads pass.
@@ -120,7 +120,7 @@ impl GroupLease {
             let (lease, client) = (lease.clone(), inner.clone());
             async move {
                 if *request.method() != Method::GET {
-                    lease.may_write().await?;
+                    lease.wait_until_writable().await?;
                 }
                 client.send(request).await
             }
@@ -129,10 +129,10 @@ impl GroupLease {
     }
 
     /// Waits briefly for a valid Lease.
-    async fn may_write(&self) -> Result<(), kube::Error> {
+    async fn wait_until_writable(&self) -> Result<(), kube::Error> {
         let mut until = self.writes_until.subscribe();
         let is_renewed = until.wait_for(|until| until.is_some_and(|until| Instant::now() < until));
-        if timeout(WRITE_PATIENCE, is_renewed).await.is_ok_and(|renewed| renewed.is_ok()) {
+        if timeout(RENEWAL_WAIT_TIMEOUT, is_renewed).await.is_ok_and(|renewed| renewed.is_ok()) {
             return Ok(());
         }
         let why = format!("writes are blocked until the Lease {NAMESPACE}/{NAME} is renewed");
@@ -143,20 +143,20 @@ impl GroupLease {
         let mut conflicts = 0;
         loop {
             // Taken before the request, so that a candidate's expiry timer starts later than ours.
-            let asked = Instant::now();
+            let requested_at = Instant::now();
             let found = or_absent::<Lease, _>(self.leases.get(NAME).await, &(), NAME)?.unwrap_or_default();
-            let holder = Holder::of(&found);
+            let holder = Holder::from_lease(&found);
             if let Some(holder) = &holder
                 && holder.cluster != self.cluster
-                && !self.is_over(&found)
+                && !self.is_expired(&found)
             {
                 self.writes_until.send_replace(None);
                 return Ok(Err(holder.clone()));
             }
             let is_ours = holder.is_some_and(|holder| holder.cluster == self.cluster);
-            match self.put(&self.renewed(found, is_ours)).await {
+            match self.put(&self.build_renewal(found, is_ours)).await {
                 Ok(()) => {
-                    self.writes_until.send_replace(Some(asked + WRITES));
+                    self.writes_until.send_replace(Some(requested_at + WRITE_WINDOW));
                     return Ok(Ok(()));
                 }
                 // Somebody else wrote first: a previous leader of this Raft cluster, or another Raft cluster. The code
@@ -170,7 +170,7 @@ impl GroupLease {
     }
 
     /// Whether another Raft cluster's Lease has been unchanged for its whole duration.
-    fn is_over(&self, lease: &Lease) -> bool {
+    fn is_expired(&self, lease: &Lease) -> bool {
         let version = lease.resource_version().unwrap_or_default();
         let mut other = self.other.lock();
         match &*other {
@@ -182,17 +182,17 @@ impl GroupLease {
         }
     }
 
-    fn renewed(&self, mut lease: Lease, is_ours: bool) -> Lease {
+    fn build_renewal(&self, mut lease: Lease, is_ours: bool) -> Lease {
         let now = micro_time(Timestamp::now());
-        let former = lease.spec.take().unwrap_or_default();
-        let taken_before = former.lease_transitions.unwrap_or_default();
+        let previous = lease.spec.take().unwrap_or_default();
+        let taken_before = previous.lease_transitions.unwrap_or_default();
         lease.metadata.name = Some(NAME.to_owned());
         lease.metadata.namespace = Some(NAMESPACE.to_owned());
-        lease.annotations_mut().insert(REPLICA.to_owned(), self.replica.clone());
+        lease.annotations_mut().insert(REPLICA_ANNOTATION.to_owned(), self.replica.clone());
         lease.spec = Some(LeaseSpec {
             holder_identity: Some(self.cluster.clone()),
             lease_duration_seconds: i32::try_from(DURATION.as_secs()).ok(),
-            acquire_time: former.acquire_time.filter(|_| is_ours).or_else(|| Some(now.clone())),
+            acquire_time: previous.acquire_time.filter(|_| is_ours).or_else(|| Some(now.clone())),
             lease_transitions: Some(if is_ours { taken_before } else { taken_before.saturating_add(1) }),
             renew_time: Some(now),
             ..LeaseSpec::default()
@@ -248,8 +248,8 @@ mod tests {
     async fn a_new_leader_of_the_same_cluster_keeps_the_lease() {
         let server = fake_api::Api::new();
         let path = format!("/apis/coordination.k8s.io/v1/namespaces/{NAMESPACE}/leases/{NAME}");
-        let (former, next) = (lease(&server, "one"), lease(&server, "one"));
-        assert_eq!((holder(&former).await, holder(&next).await), (None, None));
+        let (previous, next) = (lease(&server, "one"), lease(&server, "one"));
+        assert_eq!((holder(&previous).await, holder(&next).await), (None, None));
         let spec = server.get(&path)["spec"].clone();
         assert_eq!((&spec["holderIdentity"], &spec["leaseTransitions"]), (&"one".into(), &1.into()));
         // A Raft cluster that has no further use for the Lease leaves it to others.
@@ -277,7 +277,7 @@ mod tests {
         assert!(refused(write().await), "it does not hold the Lease");
         assert_eq!(holder(&lease).await, None);
         write().await.expect("it holds the Lease");
-        sleep(WRITES).await;
+        sleep(WRITE_WINDOW).await;
         assert!(objects.get("x").await.is_ok(), "reads pass");
         assert!(refused(write().await), "the last renewal is too old");
         lease.renew().await.expect("is answered").expect("it is its own");

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tracing::info;
 
-use super::ended::Ended;
+use super::ended::SessionEnd;
 use crate::diagnostics::report::Phase;
 use crate::ledger::Ledger;
 use crate::mirror::{Context, Strategy, Writers};
@@ -17,7 +17,7 @@ use crate::reconcile::Reconciler;
 
 /// The progress of a kind's initial list.
 #[derive(Clone)]
-pub struct FirstList {
+pub struct InitialList {
     pub kind: Kind,
     pub is_complete: watch::Receiver<bool>,
 }
@@ -26,7 +26,7 @@ pub struct FirstList {
 pub struct LaneSession<L> {
     pub lane: Lane,
     /// The initial lists of its kinds.
-    pub lists: Vec<FirstList>,
+    pub lists: Vec<InitialList>,
     pub reconciler: Arc<Reconciler<L>>,
     /// The state that all writers share, such as the rate limits.
     pub context: Arc<Context>,
@@ -35,16 +35,16 @@ pub struct LaneSession<L> {
 impl<L: Ledger> LaneSession<L> {
     /// Begins as soon as the lane's own kinds are listed, and works until the term is over. Nothing is written before
     /// all listed objects have been compared with the ledger.
-    pub async fn run<S: Strategy>(self, strategy: S) -> Ended {
+    pub async fn run<S: Strategy>(self, strategy: S) -> SessionEnd {
         let LaneSession { lane, lists, reconciler, context } = self;
         let feedback = context.feedback.clone();
-        if !all_complete(lists).await {
-            return Ended::Failed;
+        if !wait_for_lists(lists).await {
+            return SessionEnd::Failed;
         }
         feedback.report.enter_lane(lane, Phase::Comparing);
-        reconciler.sweep(lane);
+        reconciler.queue_deletion_checks(lane);
         if reconciler.run_once(lane).await.is_err() {
-            return Ended::Deposed;
+            return SessionEnd::Deposed;
         }
         feedback.report.enter_lane(lane, Phase::Working);
         info!(lane = lane.name(), "working");
@@ -52,19 +52,19 @@ impl<L: Ledger> LaneSession<L> {
         let mut writing = JoinSet::new();
         writing.spawn(Writers::new(lane, strategy, context).run());
         tokio::select! {
-            () = reconciler.run(lane) => Ended::Deposed,
+            () = reconciler.run(lane) => SessionEnd::Deposed,
             ended = writing.join_next() => match ended {
                 // The caller reports the panic.
                 Some(Err(error)) if error.is_panic() => resume_unwind(error.into_panic()),
-                _ => Ended::Failed,
+                _ => SessionEnd::Failed,
             },
         }
     }
 }
 
 /// Waits until all of these lists are complete. Returns `false` if an informer has ended.
-pub async fn all_complete(lists: Vec<FirstList>) -> bool {
-    for FirstList { mut is_complete, .. } in lists {
+pub async fn wait_for_lists(lists: Vec<InitialList>) -> bool {
+    for InitialList { mut is_complete, .. } in lists {
         if is_complete.wait_for(|is_complete| *is_complete).await.is_err() {
             return false;
         }

@@ -15,8 +15,8 @@ use tokio::task::JoinSet;
 use tracing::error;
 
 use super::adoption::Adoption;
-use super::ended::Ended;
-use super::lane_session::{FirstList, LaneSession, all_complete};
+use super::ended::SessionEnd;
+use super::lane_session::{InitialList, LaneSession, wait_for_lists};
 use super::options::Options;
 use crate::antrea::Antrea;
 use crate::diagnostics::report::Report;
@@ -24,7 +24,7 @@ use crate::events::duplicates::DuplicateMonitor;
 use crate::events::feedback::Feedback;
 use crate::events::reminders::Reminders;
 use crate::events::{self, Recorder};
-use crate::gateway::{BgpController, Findings, Source, Tracker};
+use crate::gateway::{BgpController, GatewayStatus, Source, Tracker};
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::mirror::{Context, Feed, Reservations, Standalone};
@@ -48,7 +48,7 @@ impl<L: Ledger> LeaderSession<L> {
         options: &Options,
         report: Arc<Report>,
         pods: &PodView,
-    ) -> Ended {
+    ) -> SessionEnd {
         let (recorder, events) = Recorder::new(report.clone());
         let reader = ledger.clone();
         let objects = Objects::new(client).with_reservations(move |id| {
@@ -62,39 +62,40 @@ impl<L: Ledger> LeaderSession<L> {
         };
         // Adoption begins before anything is listed. From then on the ledger allocates no address that a Kubernetes
         // object already claims.
-        let adoption = session.adoption(options.mode);
+        let adoption = session.build_adoption(options.mode);
         let is_adopted = match adoption.begin().await {
             Ok(is_complete) => is_complete,
             Err(ended) => return ended,
         };
-        pods.show(&session.objects);
-        pods.node_problems.begin(&session.objects, &session.feedback);
-        let reconciler = Arc::new(session.reconciler(options));
+        pods.set_objects(&session.objects);
+        pods.node_problems.start_session(&session.objects, &session.feedback);
+        let reconciler = Arc::new(session.build_reconciler(options));
         // Dropping a set ends every task in it.
         let mut tasks = JoinSet::new();
         tasks.spawn(events::write(events, session.objects.clone(), report.clone()));
-        tasks.spawn(session.feed().with_gateway(options.gateway.clone()).run());
-        tasks.spawn(session.services().run());
-        tasks.spawn(session.duplicate_monitor().run());
-        LeaderSession::prove(&mut tasks, &reconciler);
+        tasks.spawn(session.build_feed().with_gateway(options.gateway.clone()).run());
+        tasks.spawn(session.build_services().run());
+        tasks.spawn(session.build_duplicate_monitor().run());
+        LeaderSession::spawn_safety_checks(&mut tasks, &reconciler);
         let source = options.gateway.clone().map(Source::new);
-        let (findings, sightings) = source.as_ref().map(|source| session.serve_gateway(&mut tasks, source)).unzip();
-        let lists = session.follow_objects(&mut tasks, options.mode, sightings);
+        let (findings, watch_events) =
+            source.as_ref().map(|source| session.spawn_gateway_tasks(&mut tasks, source)).unzip();
+        let lists = session.spawn_informers(&mut tasks, options.mode, watch_events);
         report.begin_lanes(lists.iter().map(|list| Lane::of(list.kind)));
         // Only the first start of a Raft cluster needs the lists of all kinds at once, because claims of one kind may
         // contradict those of another.
         if !is_adopted {
-            if !all_complete(lists.clone()).await {
-                return Ended::Failed;
+            if !wait_for_lists(lists.clone()).await {
+                return SessionEnd::Failed;
             }
-            if adoption.complete(&reconciler, &session.services()).await.is_err() {
-                return Ended::Deposed;
+            if adoption.complete(&reconciler, &session.build_services()).await.is_err() {
+                return SessionEnd::Deposed;
             }
         }
-        tasks.spawn(session.show_reservations(&lists));
-        tasks.spawn(session.remind(&lists, options.recheck_period));
+        tasks.spawn(session.run_reservation_writer(&lists));
+        tasks.spawn(session.run_reminders(&lists, options.recheck_period));
         let mut lanes = JoinSet::new();
-        for lane in session.lanes(&lists, &reconciler, options) {
+        for lane in session.build_lanes(&lists, &reconciler, options) {
             match options.mode {
                 Mode::Standalone => lanes.spawn(lane.run(Standalone::new(session.ledger.clone(), findings.clone()))),
                 Mode::Antrea => lanes.spawn(lane.run(Antrea::new(session.ledger.clone()))),
@@ -102,7 +103,7 @@ impl<L: Ledger> LeaderSession<L> {
         }
         let failure = tokio::select! {
             ended = lanes.join_next() => match ended {
-                Some(Ok(Ended::Failed)) | None => None,
+                Some(Ok(SessionEnd::Failed)) | None => None,
                 Some(Ok(ended)) => return ended,
                 Some(Err(error)) => Some(error),
             },
@@ -111,24 +112,29 @@ impl<L: Ledger> LeaderSession<L> {
         let why = failure.map_or_else(|| "a task exited unexpectedly".to_owned(), |error| error.to_string());
         error!(why, "a Kubernetes bridge task failed; restarting the bridge");
         report.failed(&why);
-        Ended::Failed
+        SessionEnd::Failed
     }
 
     /// Spawns the Pod and deletion checks. They run beside the lanes, so that no lane blocks on the API server.
-    fn prove(tasks: &mut JoinSet<()>, reconciler: &Arc<Reconciler<L>>) {
+    fn spawn_safety_checks(tasks: &mut JoinSet<()>, reconciler: &Arc<Reconciler<L>>) {
         let pods = reconciler.clone();
         tasks.spawn(async move { pods.run_pod_checks().await });
         for lane in Lane::ALL {
             let reconciler = reconciler.clone();
-            tasks.spawn(async move { reconciler.run_proofs(lane).await });
+            tasks.spawn(async move { reconciler.run_deletion_checks(lane).await });
         }
     }
 
     /// The lanes that have a watched kind.
-    fn lanes(&self, lists: &[FirstList], reconciler: &Arc<Reconciler<L>>, options: &Options) -> Vec<LaneSession<L>> {
+    fn build_lanes(
+        &self,
+        lists: &[InitialList],
+        reconciler: &Arc<Reconciler<L>>,
+        options: &Options,
+    ) -> Vec<LaneSession<L>> {
         let (objects, queues, feedback) = (self.objects.clone(), self.queues.clone(), self.feedback.clone());
         let context = Arc::new(Context::new(objects, queues, feedback, options.status_rate, options.pace_tenants));
-        self.feedback.report.metrics.follow(Arc::<Context>::downgrade(&context));
+        self.feedback.report.metrics.set_load_source(Arc::<Context>::downgrade(&context));
         let lists_of = |lane| lists.iter().filter(move |list| Lane::of(list.kind) == lane).cloned().collect::<Vec<_>>();
         let with_lists =
             Lane::ALL.into_iter().map(|lane| (lane, lists_of(lane))).filter(|(_, lists)| !lists.is_empty());
@@ -137,94 +143,94 @@ impl<L: Ledger> LeaderSession<L> {
         with_lists.map(session).collect()
     }
 
-    fn adoption(&self, mode: Mode) -> Adoption<L> {
+    fn build_adoption(&self, mode: Mode) -> Adoption<L> {
         Adoption::new(self.ledger.clone(), self.objects.clone(), self.feedback.clone(), mode)
     }
 
-    fn reconciler(&self, options: &Options) -> Reconciler<L> {
+    fn build_reconciler(&self, options: &Options) -> Reconciler<L> {
         let readiness = Readiness { grace: options.node_grace, stable: options.node_stable };
         let (objects, queues, feedback) = (self.objects.clone(), self.queues.clone(), self.feedback.clone());
         Reconciler::new(self.ledger.clone(), objects, queues, feedback, readiness)
     }
 
-    fn feed(&self) -> Feed<L> {
+    fn build_feed(&self) -> Feed<L> {
         Feed::new(self.ledger.clone(), self.objects.clone(), self.queues.clone(), self.feedback.clone())
     }
 
     /// Writes Reservations once the StatefulSets are listed. No Pod or Egress waits for them.
-    fn show_reservations(&self, lists: &[FirstList]) -> impl Future<Output = ()> + use<L> {
+    fn run_reservation_writer(&self, lists: &[InitialList]) -> impl Future<Output = ()> + use<L> {
         let (ledger, objects) = (self.ledger.clone(), self.objects.clone());
         let reservations = Reservations::new(ledger, objects, self.queues.clone(), self.feedback.clone());
         let addresses = lists.iter().filter(|list| Lane::of(list.kind) == Lane::Addresses).cloned().collect();
         async move {
-            if all_complete(addresses).await {
+            if wait_for_lists(addresses).await {
                 reservations.run().await;
             }
         }
     }
 
-    fn duplicate_monitor(&self) -> DuplicateMonitor<L> {
+    fn build_duplicate_monitor(&self) -> DuplicateMonitor<L> {
         let (objects, queues, feedback) = (self.objects.clone(), self.queues.clone(), self.feedback.clone());
         DuplicateMonitor { ledger: self.ledger.clone(), objects, queues, feedback }
     }
 
-    fn services(&self) -> Services<L> {
+    fn build_services(&self) -> Services<L> {
         Services::new(self.ledger.clone(), self.objects.client.clone(), self.feedback.report.clone())
     }
 
     /// Repeats Warning Events, once all kinds are listed.
-    fn remind(&self, lists: &[FirstList], period: Duration) -> impl Future<Output = ()> + use<L> {
+    fn run_reminders(&self, lists: &[InitialList], period: Duration) -> impl Future<Output = ()> + use<L> {
         let reminders = Reminders::new(self.ledger.clone(), self.objects.clone(), self.feedback.clone());
         let lists = lists.to_vec();
         async move {
-            if all_complete(lists).await {
+            if wait_for_lists(lists).await {
                 reminders.run(period).await;
             }
         }
     }
 
     /// Spawns the Egress gateway's tasks. Returns their findings for the mirror, and the sink for watch events.
-    fn serve_gateway(
+    fn spawn_gateway_tasks(
         &self,
         tasks: &mut JoinSet<()>,
         source: &Source,
-    ) -> (Arc<Findings>, mpsc::UnboundedSender<WatchEvent>) {
-        let findings = Arc::new(Findings::new(self.objects.clone(), self.queues.clone()));
-        tasks.spawn(findings.clone().follow(source.view.clone(), self.ledger.term()));
+    ) -> (Arc<GatewayStatus>, mpsc::UnboundedSender<WatchEvent>) {
+        let findings = Arc::new(GatewayStatus::new(self.objects.clone(), self.queues.clone()));
+        tasks.spawn(findings.clone().watch_gateway(source.view.clone(), self.ledger.term()));
         let warnings = source.view.subscribe_to_warnings();
         tasks.spawn(events::node_problems::record_warnings(warnings, self.objects.clone(), self.feedback.clone()));
-        let (sender, sightings) = mpsc::unbounded_channel();
+        let (sender, watch_events) = mpsc::unbounded_channel();
         let mut tracker = Tracker::new(self.ledger.clone(), source, findings.clone());
-        tasks.spawn(BgpController::new(source).run(self.objects.client.clone(), tracker.share_nodes()));
-        tasks.spawn(tracker.run(self.objects.client.clone(), sightings));
+        tasks.spawn(BgpController::new(source).run(self.objects.client.clone(), tracker.subscribe_to_nodes()));
+        tasks.spawn(tracker.run(self.objects.client.clone(), watch_events));
         (findings, sender)
     }
 
     /// Spawns an informer for each kind that the mode needs.
-    fn follow_objects(
+    fn spawn_informers(
         &self,
         tasks: &mut JoinSet<()>,
         mode: Mode,
-        sightings: Option<mpsc::UnboundedSender<WatchEvent>>,
-    ) -> Vec<FirstList> {
+        watch_events: Option<mpsc::UnboundedSender<WatchEvent>>,
+    ) -> Vec<InitialList> {
         let informer = Informer {
             objects: self.objects.clone(),
             queues: self.queues.clone(),
             report: self.feedback.report.clone(),
-            sightings,
+            watch_events,
         };
         let mut listed = vec![
-            follow::<Namespaces>(&informer, tasks),
-            follow::<IpPools>(&informer, tasks),
-            follow::<Pods>(&informer, tasks),
-            follow::<StatefulSets>(&informer, tasks),
+            spawn_informer::<Namespaces>(&informer, tasks),
+            spawn_informer::<IpPools>(&informer, tasks),
+            spawn_informer::<Pods>(&informer, tasks),
+            spawn_informer::<StatefulSets>(&informer, tasks),
         ];
         // In mode `antrea`, Antrea's agents assign egress IPs themselves.
         if mode == Mode::Standalone {
             listed.extend([
-                follow::<ExternalIpPools>(&informer, tasks),
-                follow::<Nodes>(&informer, tasks),
-                follow::<Egresses>(&informer, tasks),
+                spawn_informer::<ExternalIpPools>(&informer, tasks),
+                spawn_informer::<Nodes>(&informer, tasks),
+                spawn_informer::<Egresses>(&informer, tasks),
             ]);
             let ledger = self.ledger.clone();
             tasks.spawn(async move {
@@ -235,18 +241,18 @@ impl<L: Ledger> LeaderSession<L> {
                         return std::future::pending().await;
                     }
                 }
-                informer.follow_networks().await;
+                informer.watch_networks().await;
             });
         }
         listed
     }
 }
 
-fn follow<T: Watchable>(informer: &Informer, tasks: &mut JoinSet<()>) -> FirstList
+fn spawn_informer<T: Watchable>(informer: &Informer, tasks: &mut JoinSet<()>) -> InitialList
 where
     Watched<T>: Resource<DynamicType = ()>,
 {
     let (sender, is_complete) = watch::channel(false);
-    tasks.spawn(informer.clone().follow::<T>(sender));
-    FirstList { kind: T::KIND, is_complete }
+    tasks.spawn(informer.clone().watch_kind::<T>(sender));
+    InitialList { kind: T::KIND, is_complete }
 }

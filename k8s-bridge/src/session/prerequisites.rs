@@ -1,6 +1,6 @@
 //! Checks that the cluster meets the mode's prerequisites.
 
-use holdfast_k8s_client::{answered, or_absent, pause};
+use holdfast_k8s_client::{or_absent, pause, with_timeout};
 use holdfast_k8s_objects::crds;
 use holdfast_k8s_preflight::antrea_controller::AntreaController;
 use holdfast_statemachine::adopt::Mode;
@@ -92,7 +92,7 @@ pub enum Unfit {
 pub async fn check(client: &Client, mode: Mode, report: &Report) -> Result<(), Unfit> {
     let mut failures = 0;
     loop {
-        match answered(check_once(client, mode)).await {
+        match with_timeout(check_once(client, mode)).await {
             Ok(fits) => return fits,
             Err(error) => {
                 warn!(error = error.to_string(), "failed to check the mode's prerequisites; retrying");
@@ -125,8 +125,8 @@ async fn check_once(client: &Client, mode: Mode) -> Result<Result<(), Unfit>, ku
     }
     if mode == Mode::Standalone
         && let Some(controller) = AntreaController::find(client).await?
-        && controller.is_at_work()
-        && let Some(why) = controller.may_write(client).await?
+        && controller.is_running()
+        && let Some(why) = controller.find_write_conflict(client).await?
     {
         return Ok(Err(Unfit::AntreaRuns { heartbeat: controller.heartbeat, why }));
     }

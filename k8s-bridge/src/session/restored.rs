@@ -9,7 +9,7 @@ use holdfast_statemachine::command::Owner;
 use holdfast_statemachine::row::{GrantRow, Holder};
 use holdfast_statemachine::{Family, Source};
 
-use super::claims::{Claims, addresses, has, names_a_pod, pod_of};
+use super::claims::{Claims, claimed_addresses, claimed_pod, is_pod_claim, ranges_contain};
 use crate::ledger::Ledger;
 
 /// A restored ledger, and the objects that were listed.
@@ -20,16 +20,20 @@ pub struct Restored<'a, L> {
 impl<L: Ledger> Restored<'_, L> {
     /// The grants that the ledger must revoke for the claims: R16.38. `certain` are claims of addresses that are seen
     /// in use, and `others` the other entries of pools. Between two equally certain claims, the recorded holder wins.
-    pub fn to_revoke<'b>(&self, certain: Vec<&'b AdoptItem>, others: &'b [AdoptItem]) -> Vec<(IpAddr, Holder)> {
+    pub fn find_grants_to_revoke<'b>(
+        &self,
+        certain: Vec<&'b AdoptItem>,
+        others: &'b [AdoptItem],
+    ) -> Vec<(IpAddr, Holder)> {
         // The status of a Pod shows neither its further interfaces nor an address that it has just got.
-        let likely = others.iter().filter(|item| names_a_pod(item)).collect();
-        let heirs = others.iter().filter(|item| self.inherits(item)).collect();
+        let likely = others.iter().filter(|item| is_pod_claim(item)).collect();
+        let heirs = others.iter().filter(|item| self.claims_abandoned_grant(item)).collect();
         let (mut decided, mut revoked) = (BTreeSet::new(), Vec::new());
         for rank in [certain, likely, heirs] {
             let mut contested = Vec::new();
             for item in rank {
-                for (_, address) in addresses(item) {
-                    if self.agrees(item, address) {
+                for (_, address) in claimed_addresses(item) {
+                    if self.is_recorded(item, address) {
                         decided.insert(address);
                     } else {
                         contested.push((address, item));
@@ -38,27 +42,29 @@ impl<L: Ledger> Restored<'_, L> {
             }
             contested.retain(|(address, _)| decided.insert(*address));
             for (address, item) in contested {
-                revoked.push((address, holder(item)));
-                revoked.extend(self.replaced_by(item).into_iter().filter(|(address, _)| decided.insert(*address)));
+                revoked.push((address, claimed_holder(item)));
+                revoked.extend(
+                    self.find_replaced_grants(item).into_iter().filter(|(address, _)| decided.insert(*address)),
+                );
             }
         }
         revoked
     }
 
     /// Whether the claimed address is recorded for a holder that is gone, and so would soon be freed.
-    fn inherits(&self, item: &AdoptItem) -> bool {
+    fn claims_abandoned_grant(&self, item: &AdoptItem) -> bool {
         let AdoptItem::Address { pool, address, .. } = item else { return false };
         self.grant(*address).is_some_and(|grant| grant.pool == *pool && self.claims.is_abandoned(&grant))
     }
 
     /// The addresses that would keep an ordinal from getting the one that its Pod has: R16.24.
-    fn replaced_by(&self, item: &AdoptItem) -> Vec<(IpAddr, Holder)> {
+    fn find_replaced_grants(&self, item: &AdoptItem) -> Vec<(IpAddr, Holder)> {
         let AdoptItem::Address { pool, address, by: AdoptedBy::Ordinal { id, ordinal, pod: Some(_), .. } } = item
         else {
             return Vec::new();
         };
         let held = self.claims.ledger.read(|ledger| {
-            let is_given = ledger.tables().pools().get(pool).is_some_and(|row| has(&row.ranges, *address));
+            let is_given = ledger.tables().pools().get(pool).is_some_and(|row| ranges_contain(&row.ranges, *address));
             if is_given { ledger.addresses_of_ordinal(id, *ordinal) } else { Vec::new() }
         });
         let of_family = held.into_iter().filter(|held| Family::of(*held) == Family::of(*address));
@@ -70,9 +76,9 @@ impl<L: Ledger> Restored<'_, L> {
     }
 
     /// The claims that the ledger may not have recorded.
-    pub fn unrecorded(&self, mut items: Vec<AdoptItem>) -> Vec<AdoptItem> {
+    pub fn filter_unrecorded(&self, mut items: Vec<AdoptItem>) -> Vec<AdoptItem> {
         items.retain_mut(|item| {
-            let agrees = addresses(item).into_iter().all(|(_, address)| self.agrees(item, address));
+            let agrees = claimed_addresses(item).into_iter().all(|(_, address)| self.is_recorded(item, address));
             let AdoptItem::Egress { put, chosen, .. } = item else { return !agrees };
             let recorded = self.claims.ledger.read(|it| Some(it.tables().egresses().get(&put.name)?.uid.clone()));
             // An Egress that is recorded would keep the older choice, unless it asks for its address: R16.27.
@@ -85,9 +91,9 @@ impl<L: Ledger> Restored<'_, L> {
     }
 
     /// Whether the ledger records the address for the claim's owner.
-    fn agrees(&self, item: &AdoptItem, address: IpAddr) -> bool {
+    fn is_recorded(&self, item: &AdoptItem, address: IpAddr) -> bool {
         let held = self.grant(address).map(|row| row.holder);
-        let is_for = |pod: &Key| pod_of(item).is_some_and(|(.., claimed)| claimed == *pod);
+        let is_for = |pod: &Key| claimed_pod(item).is_some_and(|(.., claimed)| claimed == *pod);
         match (held, item) {
             // Every Pod of the ordinal's name uses its address, and the reconciler binds the present one.
             (Some(Holder::Ordinal { id, ordinal, .. }), _) => is_for(&Key::pod(&id.namespace, &id.pod_name(ordinal))),
@@ -105,7 +111,7 @@ impl<L: Ledger> Restored<'_, L> {
     }
 }
 
-fn holder(item: &AdoptItem) -> Holder {
+fn claimed_holder(item: &AdoptItem) -> Holder {
     match item {
         AdoptItem::Address { by: AdoptedBy::Owner(owner), .. } => owner.holder(&Source::Kubernetes),
         AdoptItem::Address { by: AdoptedBy::Ordinal { id, ordinal, .. }, .. } => {

@@ -7,8 +7,8 @@ use std::time::Duration;
 use kube::Client;
 use tracing::{error, info};
 
-use super::await_prerequisites::{until_fit, until_unfit};
-use super::ended::Ended;
+use super::await_prerequisites::{wait_until_met, wait_until_unmet};
+use super::ended::SessionEnd;
 use super::group_lease::GroupLease;
 use super::leader_session::LeaderSession;
 use super::options::Options;
@@ -20,7 +20,7 @@ use crate::ledger::term_ledger::TermLedger;
 use crate::watch::pods::PodView;
 
 /// The delay before another session in the same term.
-const PAUSE: Duration = Duration::from_secs(1);
+const RESTART_DELAY: Duration = Duration::from_secs(1);
 
 /// Runs the bridge whenever this replica leads. Returns only if a prerequisite of the mode is not met and the
 /// controller has never adopted the existing allocations.
@@ -44,8 +44,8 @@ pub async fn run<L: Ledger>(
         let client = term_client(&client, ledger.clone(), term);
         let lease = Arc::new(GroupLease::new(&client, &cluster));
         let session = async {
-            if let Err(unfit) = until_fit(&ledger, &client, &lease, options.mode, &report).await {
-                return Ended::Unfit(unfit);
+            if let Err(unfit) = wait_until_met(&ledger, &client, &lease, options.mode, &report).await {
+                return SessionEnd::Unfit(unfit);
             }
             // The ledger may have changed a lot until now. The session follows it from here on.
             let term_ledger = TermLedger::new(ledger.clone(), term, &cluster);
@@ -53,9 +53,9 @@ pub async fn run<L: Ledger>(
             tokio::select! {
                 ended = LeaderSession::run(term_ledger, client_of_holder, &options, report.clone(), &pods) => ended,
                 // Another session begins in the same term, and waits until the cause is gone.
-                unfit = until_unfit(&client, options.mode, options.recheck_period, &report) => {
+                unfit = wait_until_unmet(&client, options.mode, options.recheck_period, &report) => {
                     error!(%unfit, "the cluster no longer meets the mode's prerequisites");
-                    Ended::Failed
+                    SessionEnd::Failed
                 }
             }
         };
@@ -65,27 +65,27 @@ pub async fn run<L: Ledger>(
             // Another session begins in the same term, and waits for the other Raft cluster.
             holder = lease.keep(&report) => {
                 error!(%holder, "another Holdfast installation took the Lease; stopping Kubernetes reconciliation");
-                Ended::Failed
+                SessionEnd::Failed
             }
-            _ = leads.wait_for(|now| *now != Some(term)) => Ended::Deposed,
+            _ = leads.wait_for(|now| *now != Some(term)) => SessionEnd::Deposed,
         };
         report.end_session();
         info!(term, "stopped the Kubernetes bridge");
         match ended {
-            Ended::Unfit(unfit) => {
+            SessionEnd::Unfit(unfit) => {
                 lease.release().await;
                 return unfit;
             }
             // An entry of another term may have ended the session before this replica knows that it was deposed. Or
             // this replica was about to hand over the leadership, and may go on leading in the same term.
-            Ended::Deposed => {
+            SessionEnd::Deposed => {
                 let is_deposed = leads.wait_for(|now| *now != Some(term));
-                let replica_ended = matches!(tokio::time::timeout(PAUSE, is_deposed).await, Ok(Err(_)));
+                let replica_ended = matches!(tokio::time::timeout(RESTART_DELAY, is_deposed).await, Ok(Err(_)));
                 if replica_ended {
                     pending::<()>().await;
                 }
             }
-            Ended::Failed => tokio::time::sleep(PAUSE).await,
+            SessionEnd::Failed => tokio::time::sleep(RESTART_DELAY).await,
         }
     }
 }

@@ -97,7 +97,7 @@ mod tests {
         }
         assert_eq!(server.sent(), 5);
         for leads in [None, Some(2)] {
-            ledger.lead(leads);
+            ledger.set_leader_term(leads);
             for method in [Method::PUT, Method::PATCH, Method::POST, Method::DELETE] {
                 let refused = send(&client, method).await.expect_err("its term is over");
                 assert!(
@@ -119,7 +119,7 @@ mod tests {
         let mut requests = server.requests.subscribe();
         requests.wait_for(|(waiting, _)| *waiting == 1).await.expect("the server is there");
         // The write is not notified that the term is over. It finds out when it could be sent.
-        ledger.lead(None);
+        ledger.set_leader_term(None);
         server.connects.send_replace(true);
         write.await.expect("nothing panicked").expect_err("its term is over");
         assert_eq!(server.sent(), 0);

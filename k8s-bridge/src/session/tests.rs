@@ -118,9 +118,9 @@ async fn after_adoption_an_unmet_prerequisite_is_waited_for() {
     let others = others(&made.borrow(), &["/customresourcedefinitions/", "/events", "/leases/"]);
     assert!(others.is_empty(), "{others:#?}");
     // A hand-over and another election change nothing.
-    bridge.ledger.lead(None);
+    bridge.ledger.set_leader_term(None);
     bridge.phase(|phase| *phase == Phase::Following).await;
-    bridge.ledger.lead(Some(2));
+    bridge.ledger.set_leader_term(Some(2));
     bridge.phase(is_unfit).await;
     define(&bridge.api, crds::NAMES[2], &json!(crds::STANDALONE));
     bridge.phase(|phase| *phase == Phase::Listing).await;

@@ -11,7 +11,7 @@ use holdfast_statemachine::command::{DeletePool, PutPool, RangeSpec};
 use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{Action, Ledger, PoolId, Range, pool_spec};
 
-use super::claims::{addresses, has};
+use super::claims::{claimed_addresses, ranges_contain};
 
 /// The pools of a ledger, with the usable ranges that each wants.
 pub struct WaitingPools<'a> {
@@ -28,34 +28,34 @@ impl<'a> WaitingPools<'a> {
 
     /// The pool updates that put the claimed ranges into effect, and the grants to revoke after them. `in_use` has the
     /// addresses of all Pods, and `gone` the deleted pools.
-    pub fn way(
+    pub fn plan_activation(
         &self,
         items: &[AdoptItem],
         mut in_use: BTreeSet<IpAddr>,
         gone: &BTreeSet<PoolId>,
     ) -> (Vec<Action>, Vec<(IpAddr, Holder)>) {
         let tables = self.ledger.tables();
-        in_use.extend(items.iter().flat_map(addresses).map(|(_, address)| address));
-        let claimed: BTreeSet<PoolId> = self.awaited(items).into_iter().map(|(pool, _)| pool).collect();
+        in_use.extend(items.iter().flat_map(claimed_addresses).map(|(_, address)| address));
+        let claimed: BTreeSet<PoolId> = self.find_pending_addresses(items).into_iter().map(|(pool, _)| pool).collect();
         let needed: Vec<Range> = claimed.difference(gone).flat_map(|pool| self.wanted(pool)).copied().collect();
-        let involved = self.with_those_in_the_way(claimed);
+        let involved = self.add_overlapping_pools(claimed);
         let mut actions = Vec::new();
         for (pool, row) in tables.pools().iter().filter(|(pool, _)| involved.contains(*pool)) {
             let leaving = row.ranges.iter().flat_map(|range| range.without_all(self.wanted(pool)));
             let leaving: Vec<Range> = leaving.flat_map(|range| range.without_all(&needed)).collect();
             if gone.contains(pool) {
                 actions.push(Action::DeletePool(DeletePool { pool: pool.clone(), uid: row.wanted.uid.clone() }));
-            } else if in_use.iter().any(|address| has(&leaving, *address)) {
+            } else if in_use.iter().any(|address| ranges_contain(&leaving, *address)) {
                 // The pool was in the middle of a move, and had both ranges in effect.
-                let ranges = self.wanted(pool).iter().chain(&leaving).copied().map(written).collect();
+                let ranges = self.wanted(pool).iter().chain(&leaving).copied().map(to_range_spec).collect();
                 actions.push(Action::PutPool(PutPool { ranges, ..row.wanted.clone() }));
             }
         }
         let mut outdated = Vec::new();
         for (address, grant) in tables.grants().iter().filter(|(_, grant)| involved.contains(&grant.pool)) {
-            let is_leaving = gone.contains(&grant.pool) || !has(self.wanted(&grant.pool), address);
+            let is_leaving = gone.contains(&grant.pool) || !ranges_contain(self.wanted(&grant.pool), address);
             // An address in use in a needed range is adopted again, by the pool that then has the range.
-            if is_leaving && (!in_use.contains(&address) || has(&needed, address)) {
+            if is_leaving && (!in_use.contains(&address) || ranges_contain(&needed, address)) {
                 outdated.push((address, grant.holder));
             }
         }
@@ -63,10 +63,14 @@ impl<'a> WaitingPools<'a> {
     }
 
     /// Why these claims cannot be adopted yet. An address that stays in another pool's ranges does not block adoption.
-    pub fn obstacle(&self, items: &[AdoptItem]) -> Option<String> {
+    pub fn find_blocker(&self, items: &[AdoptItem]) -> Option<String> {
         let pools = self.ledger.tables().pools();
-        let stays = |address| pools.iter().any(|(id, row)| has(&row.ranges, address) && has(self.wanted(id), address));
-        let (pool, address) = self.awaited(items).into_iter().find(|(_, address)| !stays(*address))?;
+        let stays = |address| {
+            pools
+                .iter()
+                .any(|(id, row)| ranges_contain(&row.ranges, address) && ranges_contain(self.wanted(id), address))
+        };
+        let (pool, address) = self.find_pending_addresses(items).into_iter().find(|(_, address)| !stays(*address))?;
         let waiting = self.ledger.pool_waiting(&pool)?;
         Some(format!(
             "{address} is in use but cannot be imported while the ranges of {pool} are pending: {waiting}; change or \
@@ -75,16 +79,17 @@ impl<'a> WaitingPools<'a> {
     }
 
     /// The claimed addresses in pending ranges.
-    fn awaited(&self, items: &[AdoptItem]) -> Vec<(PoolId, IpAddr)> {
+    fn find_pending_addresses(&self, items: &[AdoptItem]) -> Vec<(PoolId, IpAddr)> {
         let pools = self.ledger.tables().pools();
         let is_awaited = |(pool, address): &(PoolId, IpAddr)| {
-            has(self.wanted(pool), *address) && pools.get(pool).is_some_and(|row| !has(&row.ranges, *address))
+            ranges_contain(self.wanted(pool), *address)
+                && pools.get(pool).is_some_and(|row| !ranges_contain(&row.ranges, *address))
         };
-        items.iter().flat_map(addresses).filter(is_awaited).collect()
+        items.iter().flat_map(claimed_addresses).filter(is_awaited).collect()
     }
 
     /// Adds, transitively, the pools whose ranges overlap the ranges that these pools request: R3.4.
-    fn with_those_in_the_way(&self, mut pools: BTreeSet<PoolId>) -> BTreeSet<PoolId> {
+    fn add_overlapping_pools(&self, mut pools: BTreeSet<PoolId>) -> BTreeSet<PoolId> {
         let tables = self.ledger.tables();
         let mut unvisited: Vec<PoolId> = pools.iter().cloned().collect();
         while let Some(pool) = unvisited.pop() {
@@ -104,6 +109,6 @@ impl<'a> WaitingPools<'a> {
     }
 }
 
-fn written(range: Range) -> RangeSpec {
+fn to_range_spec(range: Range) -> RangeSpec {
     RangeSpec::StartEnd(range.first().to_string().into(), range.last().to_string().into())
 }

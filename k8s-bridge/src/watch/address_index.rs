@@ -20,7 +20,7 @@ pub(super) struct AddressIndex {
 
 impl AddressIndex {
     pub fn update(&mut self, key: &Key, before: Option<&Live>, now: Option<&Live>) {
-        let [before, now] = [before, now].map(list_used);
+        let [before, now] = [before, now].map(list_addresses_in_use);
         for &address in before.symmetric_difference(&now) {
             let entry = (address, key.clone());
             _ = if now.contains(&address) { self.pods.insert(entry) } else { self.pods.remove(&entry) };
@@ -40,10 +40,10 @@ impl AddressIndex {
 }
 
 /// A Pod keeps reporting the IPs of a sandbox that has ended, so those are excluded.
-fn list_used(live: Option<&Live>) -> BTreeSet<IpAddr> {
+fn list_addresses_in_use(live: Option<&Live>) -> BTreeSet<IpAddr> {
     match live.map(|it| &it.object) {
         Some(Ok(Object::Pod(pod))) if !translate::pod_is_gone(pod) && !pod.status.needs_sandbox => {
-            pod.shown_addresses().into_iter().take(PER_POD_MAX).map(|it| it.address).collect()
+            pod.reported_addresses().into_iter().take(PER_POD_MAX).map(|it| it.address).collect()
         }
         _ => BTreeSet::new(),
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use holdfast_k8s_client::Live;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::{Kind, Namespace, Object};
-use holdfast_k8s_translate::{self as translate, Remains, Surroundings};
+use holdfast_k8s_translate::{self as translate, ObjectLookup, Remains};
 use holdfast_statemachine::Name;
 use parking_lot::RwLock;
 use tokio::time::Instant;
@@ -18,53 +18,53 @@ use super::address_index::AddressIndex;
 /// The objects of all watched kinds.
 #[derive(Debug, Default)]
 pub struct Cache {
-    seen: RwLock<Seen>,
+    seen: RwLock<CacheState>,
 }
 
 #[derive(Debug, Default)]
-struct Seen {
+struct CacheState {
     live: BTreeMap<Key, Arc<Live>>,
     /// The UIDs from delete events, until the ledger has processed them. A delete event proves that the object is gone.
     deleted: BTreeMap<Key, Name>,
     /// The last Pod of each name that has left the cache, until the ledger has recorded its end.
-    former: BTreeMap<Key, Former>,
+    removed_pods: BTreeMap<Key, RemovedPod>,
     /// When each static Pod was first found missing, until it reappears or the ledger has recorded its end.
     missing: BTreeMap<Key, Instant>,
-    networks: NetworkList,
+    networks: NetworkSyncState,
     addresses: AddressIndex,
 }
 
 /// The sync state of the `NetworkAttachmentDefinitions`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum NetworkList {
+pub enum NetworkSyncState {
     /// Not watched, or the CRD is not installed.
     #[default]
     Off,
     /// The initial list is in progress.
     Pending,
     /// The cache has all that RBAC allows it to read.
-    Known,
+    Synced,
 }
 
-impl Surroundings for Cache {
+impl ObjectLookup for Cache {
     fn object(&self, key: &Key) -> Option<Object> {
         self.get(key)?.object.as_ref().ok().cloned()
     }
 
     fn has_networks(&self) -> bool {
-        self.networks() == NetworkList::Known
+        self.network_sync_state() == NetworkSyncState::Synced
     }
 }
 
 /// A Pod that has left the cache.
 #[derive(Clone, Debug)]
-struct Former {
+struct RemovedPod {
     uid: Name,
     /// Where and for how long it may still run, by its last version. `None` if its containers have stopped.
     remains: Option<Remains>,
 }
 
-impl Seen {
+impl CacheState {
     /// Puts or removes an object, and returns its previous version.
     fn replace(&mut self, key: &Key, live: Option<Arc<Live>>) -> Option<Arc<Live>> {
         self.addresses.update(key, self.live.get(key).map(Arc::as_ref), live.as_deref());
@@ -76,19 +76,19 @@ impl Seen {
 
     /// Records a Pod from its latest cached version, which may not be its final one. An unscheduled Pod may have been
     /// scheduled since, so it is not recorded.
-    fn keep_latest(&mut self, key: &Key, latest: &Live) {
+    fn record_vanished_pod(&mut self, key: &Key, latest: &Live) {
         if !matches!(&latest.object, Ok(Object::Pod(pod)) if pod.spec.node_name.is_none()) {
-            self.keep_last(key, latest);
+            self.record_deleted_pod(key, latest);
         }
     }
 
     /// Records a Pod from its final version.
-    fn keep_last(&mut self, key: &Key, last: &Live) {
+    fn record_deleted_pod(&mut self, key: &Key, last: &Live) {
         if key.kind == Kind::Pod
             && let Ok(object) = &last.object
         {
-            let former = Former { uid: last.uid.clone(), remains: translate::remains(object) };
-            self.former.insert(key.clone(), former);
+            let removed = RemovedPod { uid: last.uid.clone(), remains: translate::remains(object) };
+            self.removed_pods.insert(key.clone(), removed);
         }
     }
 }
@@ -111,16 +111,16 @@ impl Cache {
         }
     }
 
-    pub fn networks(&self) -> NetworkList {
+    pub fn network_sync_state(&self) -> NetworkSyncState {
         self.read(|seen| seen.networks)
     }
 
-    pub(super) fn set_networks(&self, now: NetworkList) -> NetworkList {
+    pub(super) fn set_network_sync_state(&self, now: NetworkSyncState) -> NetworkSyncState {
         self.write(|seen| std::mem::replace(&mut seen.networks, now))
     }
 
     /// The keys of the Pods whose names start with the StatefulSet's name and a hyphen.
-    pub(super) fn pods_of(&self, set: &Key) -> Vec<Key> {
+    pub(super) fn list_pods_by_set_name(&self, set: &Key) -> Vec<Key> {
         let first = Key::pod(&set.namespace, &format!("{}-", set.name).into());
         self.read(|seen| {
             let keys = seen.live.range(first.clone()..).map(|(key, _)| key);
@@ -132,20 +132,21 @@ impl Cache {
     }
 
     pub fn keys(&self, kind: Kind) -> Vec<Key> {
-        self.read(|seen| Self::range(seen, kind, "").map(|(key, _)| key.clone()).collect())
+        self.read(|seen| Self::iter_from_namespace(seen, kind, "").map(|(key, _)| key.clone()).collect())
     }
 
-    pub fn keys_in(&self, kind: Kind, namespace: &Name) -> Vec<Key> {
+    pub fn keys_in_namespace(&self, kind: Kind, namespace: &Name) -> Vec<Key> {
         self.read(|seen| {
-            let from = Self::range(seen, kind, namespace);
+            let from = Self::iter_from_namespace(seen, kind, namespace);
             from.take_while(|(key, _)| key.namespace == *namespace).map(|(key, _)| key.clone()).collect()
         })
     }
 
     /// The IPs that Pods of a Namespace both request by annotation and use.
-    pub fn named_and_used(&self, namespace: &Name) -> BTreeMap<IpAddr, Key> {
+    pub fn list_requested_ips_in_use(&self, namespace: &Name) -> BTreeMap<IpAddr, Key> {
         self.read(|seen| {
-            let pods = Self::range(seen, Kind::Pod, namespace).take_while(|(key, _)| key.namespace == *namespace);
+            let pods = Self::iter_from_namespace(seen, Kind::Pod, namespace)
+                .take_while(|(key, _)| key.namespace == *namespace);
             let used = pods.filter_map(|(key, live)| Some((key, live.object.as_ref().ok()?)));
             used.flat_map(|(key, pod)| translate::named_and_used(pod).into_iter().map(move |it| (it, key.clone())))
                 .collect()
@@ -163,12 +164,14 @@ impl Cache {
     }
 
     /// All objects of a kind, in the order of their keys.
-    pub fn all(&self, kind: Kind) -> Vec<(Key, Arc<Live>)> {
-        self.read(|seen| Self::range(seen, kind, "").map(|(key, live)| (key.clone(), live.clone())).collect())
+    pub fn list(&self, kind: Kind) -> Vec<(Key, Arc<Live>)> {
+        self.read(|seen| {
+            Self::iter_from_namespace(seen, kind, "").map(|(key, live)| (key.clone(), live.clone())).collect()
+        })
     }
 
-    fn range<'a>(
-        seen: &'a Seen,
+    fn iter_from_namespace<'a>(
+        seen: &'a CacheState,
         kind: Kind,
         namespace: &str,
     ) -> impl Iterator<Item = (&'a Key, &'a Arc<Live>)> + use<'a> {
@@ -177,7 +180,7 @@ impl Cache {
     }
 
     /// The UID from an object's delete event, unless its name has been reused.
-    pub fn deleted(&self, key: &Key) -> Option<Name> {
+    pub fn deleted_uid(&self, key: &Key) -> Option<Name> {
         self.read(|seen| seen.deleted.get(key).cloned())
     }
 
@@ -189,24 +192,24 @@ impl Cache {
 
     /// Where and for how long a deleted Pod may still run. `None` if its containers have stopped, and
     /// `Remains::UNKNOWN` if it was never cached.
-    pub fn remains(&self, key: &Key, uid: &Name) -> Option<Remains> {
-        self.read(|seen| match seen.former.get(key).filter(|former| former.uid == *uid) {
-            Some(former) => former.remains.clone(),
+    pub fn pod_remains(&self, key: &Key, uid: &Name) -> Option<Remains> {
+        self.read(|seen| match seen.removed_pods.get(key).filter(|removed| removed.uid == *uid) {
+            Some(removed) => removed.remains.clone(),
             None => Some(Remains::UNKNOWN),
         })
     }
 
     /// Records that a static Pod has no mirror Pod. Returns for how long it has been missing.
-    pub fn note_missing(&self, key: &Key) -> Duration {
+    pub fn mark_missing(&self, key: &Key) -> Duration {
         self.write(|seen| seen.missing.entry(key.clone()).or_insert_with(Instant::now).elapsed())
     }
 
     /// Call this once the ledger has recorded the end of every Pod of this name except `newest`.
-    pub fn forget_former(&self, key: &Key, newest: Option<&Name>) {
+    pub fn forget_removed_pod(&self, key: &Key, newest: Option<&Name>) {
         self.write(|seen| {
             seen.missing.remove(key);
-            if seen.former.get(key).is_some_and(|former| newest != Some(&former.uid)) {
-                seen.former.remove(key);
+            if seen.removed_pods.get(key).is_some_and(|removed| newest != Some(&removed.uid)) {
+                seen.removed_pods.remove(key);
             }
         });
     }
@@ -217,7 +220,7 @@ impl Cache {
             seen.deleted.remove(&key);
             seen.missing.remove(&key);
             if let Some(other) = seen.live.get(&key).filter(|before| before.uid != live.uid).cloned() {
-                seen.keep_latest(&key, &other);
+                seen.record_vanished_pod(&key, &other);
             }
             seen.replace(&key, Some(live))
         })
@@ -227,7 +230,7 @@ impl Cache {
     pub fn delete(&self, key: Key, last: &Live) {
         self.write(|seen| {
             seen.replace(&key, None);
-            seen.keep_last(&key, last);
+            seen.record_deleted_pod(&key, last);
             // The ledger holds nothing for a Namespace or a network, so it would never process the deletion.
             if key.object().is_some() {
                 seen.deleted.insert(key, last.uid.clone());
@@ -236,21 +239,21 @@ impl Cache {
     }
 
     /// Drops objects that a relist did not return. This does not prove that they are gone.
-    pub(super) fn forget(&self, keys: &[Key]) {
+    pub(super) fn evict(&self, keys: &[Key]) {
         self.write(|seen| {
             for key in keys {
                 if let Some(latest) = seen.replace(key, None) {
-                    seen.keep_latest(key, &latest);
+                    seen.record_vanished_pod(key, &latest);
                 }
             }
         });
     }
 
-    fn read<T>(&self, read: impl FnOnce(&Seen) -> T) -> T {
+    fn read<T>(&self, read: impl FnOnce(&CacheState) -> T) -> T {
         read(&self.seen.read())
     }
 
-    fn write<T>(&self, write: impl FnOnce(&mut Seen) -> T) -> T {
+    fn write<T>(&self, write: impl FnOnce(&mut CacheState) -> T) -> T {
         write(&mut self.seen.write())
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::StreamExt;
-use holdfast_k8s_client::{Backoff, Live, Watchable, Watched, cause, shows_static_pod};
+use holdfast_k8s_client::{Backoff, Live, Watchable, Watched, cause, is_mirror_pod};
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::{Kind, Object};
 use holdfast_statemachine::Name;
@@ -19,17 +19,17 @@ use tokio::sync::{mpsc, watch};
 use tower::{BoxError, service_fn};
 use tracing::{info, warn};
 
-use super::expiries::Expiries;
 use super::objects::Objects;
+use super::relist_backoff::RelistBackoff;
 use super::watch_event::WatchEvent;
 use super::work_queues::WorkQueues;
 use crate::diagnostics::report::Report;
 
-const PAGE: u32 = 500;
+const PAGE_SIZE: u32 = 500;
 /// The timeout for the response headers of a watch. API Priority and Fairness queues a request for up to 15 s.
-const WATCH_START: Duration = Duration::from_secs(30);
+const WATCH_RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The same for a page of a list. The API server itself times out after 60 s.
-const LIST_START: Duration = Duration::from_secs(75);
+const LIST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(75);
 
 /// Lists and watches objects during one leader session.
 #[derive(Clone)]
@@ -38,7 +38,7 @@ pub struct Informer {
     pub queues: Arc<WorkQueues>,
     pub report: Arc<Report>,
     /// Another consumer of the watch events. It needs no bound, because its reader blocks on nothing else.
-    pub sightings: Option<mpsc::UnboundedSender<WatchEvent>>,
+    pub watch_events: Option<mpsc::UnboundedSender<WatchEvent>>,
 }
 
 impl Informer {
@@ -46,19 +46,19 @@ impl Informer {
     ///
     /// The watcher of kube-runtime 5.0 lists without a resourceVersion by default (`ListSemantic::MostRecent`). So the
     /// list is newer than this replica's election, and never comes from a stale cache of the API server.
-    pub async fn follow<T: Watchable>(self, listed: watch::Sender<bool>)
+    pub async fn watch_kind<T: Watchable>(self, listed: watch::Sender<bool>)
     where
         Watched<T>: Resource<DynamicType = ()>,
     {
         self.report.watch_is_down(T::KIND, &"not listed yet");
-        let config = Config::default().page_size(PAGE);
-        let mut expiries = Expiries::default();
-        let events = watcher(Watched::<T>::api(self.client_that_reports(T::KIND)), config).filter(|event| {
+        let config = Config::default().page_size(PAGE_SIZE);
+        let mut expiries = RelistBackoff::default();
+        let events = watcher(Watched::<T>::api(self.build_reporting_client(T::KIND)), config).filter(|event| {
             // An expired resourceVersion is no failure. The watcher lists again as soon as it is polled again.
             let expired = matches!(event, Err(watcher::Error::WatchError(status)) if status.code == 410);
             let pause = expired.then(|| {
                 self.report.watch_is_down(T::KIND, &"resourceVersion expired; relisting");
-                expiries.pause(Instant::now())
+                expiries.next_delay(Instant::now())
             });
             async move {
                 if let Some(pause) = pause {
@@ -69,21 +69,21 @@ impl Informer {
         });
         let mut events = pin!(events.backoff(Backoff::default()));
         // The keys that the list in progress has returned.
-        let mut shown = BTreeSet::new();
+        let mut listed_keys = BTreeSet::new();
         while let Some(event) = events.next().await {
             match event {
-                Ok(Event::Init) => shown.clear(),
+                Ok(Event::Init) => listed_keys.clear(),
                 Ok(Event::InitApply(object)) => {
-                    shown.insert(object.key());
-                    self.seen(&object);
+                    listed_keys.insert(object.key());
+                    self.handle_apply(&object);
                     // An unchanged version may be older than what was written, if etcd was restored to an older state.
-                    self.queues.mirror_if_written(&object.key());
+                    self.queues.queue_write(&object.key());
                 }
-                Ok(Event::Apply(object)) => self.seen(&object),
-                Ok(Event::Delete(object)) => self.deleted(object.key(), &object.live),
+                Ok(Event::Apply(object)) => self.handle_apply(&object),
+                Ok(Event::Delete(object)) => self.handle_delete(object.key(), &object.live),
                 Ok(Event::InitDone) => {
-                    self.forget_all_but(T::KIND, &std::mem::take(&mut shown));
-                    self.tell(|| WatchEvent::Listed(T::KIND));
+                    self.evict_unlisted(T::KIND, &std::mem::take(&mut listed_keys));
+                    self.send_watch_event(|| WatchEvent::Listed(T::KIND));
                     let was_listed = listed.send_replace(true);
                     let objects = self.objects.cache.keys(T::KIND).len();
                     info!(kind = T::KIND.name(), objects, "{}", if was_listed { "relisted" } else { "listed" });
@@ -96,7 +96,7 @@ impl Informer {
                 }
                 // The watcher retries with backoff.
                 Err(error) => {
-                    let why = why(&error);
+                    let why = format_watch_error(&error);
                     warn!(kind = T::KIND.name(), error = why, "watch failed; retrying with backoff");
                     self.report.failed(&format_args!("{}: {why}", T::KIND.name()));
                     self.report.watch_is_down(T::KIND, &why);
@@ -109,7 +109,7 @@ impl Informer {
     ///
     /// The watcher of kube yields nothing when a watch resumes and no object has changed. It also waits for
     /// ever for a response, although a proxy that answers pings may have lost the API server behind it.
-    fn client_that_reports(&self, kind: Kind) -> Client {
+    fn build_reporting_client(&self, kind: Kind) -> Client {
         let client = self.objects.client.clone();
         let namespace = client.default_namespace().to_owned();
         let report = self.report.clone();
@@ -117,7 +117,7 @@ impl Informer {
             let (client, report) = (client.clone(), report.clone());
             async move {
                 let is_watch = request.uri().query().is_some_and(|query| query.split('&').any(|it| it == "watch=true"));
-                let deadline = if is_watch { WATCH_START } else { LIST_START };
+                let deadline = if is_watch { WATCH_RESPONSE_TIMEOUT } else { LIST_RESPONSE_TIMEOUT };
                 let answer = tokio::time::timeout(deadline, client.send(request)).await;
                 let answer = answer.map_err(|_| format!("no response within {} s", deadline.as_secs()))??;
                 if is_watch && answer.status().is_success() {
@@ -129,7 +129,7 @@ impl Informer {
         Client::new(service_fn(send), namespace)
     }
 
-    fn seen<T: Watchable>(&self, object: &Watched<T>) {
+    fn handle_apply<T: Watchable>(&self, object: &Watched<T>) {
         let key = object.key();
         let before = self.objects.cache.apply(key.clone(), object.live.clone());
         if before.as_ref().is_some_and(|before| before.resource_version == object.live.resource_version) {
@@ -137,63 +137,67 @@ impl Informer {
         }
         // A relist has no delete event between two Pods of one name, so their UIDs are compared.
         if let Some(former) = before.as_ref().filter(|before| T::KIND == Kind::Pod && before.uid != object.live.uid) {
-            self.tell(|| WatchEvent::Gone { key: key.clone(), uid: former.uid.clone() });
+            self.send_watch_event(|| WatchEvent::Gone { key: key.clone(), uid: former.uid.clone() });
         }
-        self.tell(|| WatchEvent::Version { live: object.live.clone(), labels: object.labels.clone() });
-        self.queue(key, before.as_deref());
+        self.send_watch_event(|| WatchEvent::Version { live: object.live.clone(), labels: object.labels.clone() });
+        self.queue_affected(key, before.as_deref());
     }
 
-    fn tell(&self, sighting: impl FnOnce() -> WatchEvent) {
-        if let Some(sightings) = &self.sightings {
+    fn send_watch_event(&self, make_event: impl FnOnce() -> WatchEvent) {
+        if let Some(watch_events) = &self.watch_events {
             // The reader ends only with the leader session.
-            let _ = sightings.send(sighting());
+            let _ = watch_events.send(make_event());
         }
     }
 
-    fn deleted(&self, key: Key, live: &Live) {
-        self.tell(|| WatchEvent::Gone { key: key.clone(), uid: live.uid.clone() });
-        if shows_static_pod(live) {
-            self.objects.cache.forget(std::slice::from_ref(&key));
+    fn handle_delete(&self, key: Key, live: &Live) {
+        self.send_watch_event(|| WatchEvent::Gone { key: key.clone(), uid: live.uid.clone() });
+        if is_mirror_pod(live) {
+            self.objects.cache.evict(std::slice::from_ref(&key));
         } else {
             self.objects.cache.delete(key.clone(), live);
         }
-        self.queue(key, None);
+        self.queue_affected(key, None);
     }
 
     /// Evicts the objects that a complete list did not return, and queues them: they may be gone.
-    pub(super) fn forget_all_but(&self, kind: Kind, shown: &BTreeSet<Key>) {
-        let lost: Vec<Key> = self.objects.cache.keys(kind).into_iter().filter(|key| !shown.contains(key)).collect();
+    pub(super) fn evict_unlisted(&self, kind: Kind, listed_keys: &BTreeSet<Key>) {
+        let lost: Vec<Key> =
+            self.objects.cache.keys(kind).into_iter().filter(|key| !listed_keys.contains(key)).collect();
         for key in &lost {
-            self.tell(|| WatchEvent::Gone { key: key.clone(), uid: self.objects.cache.uid(key).unwrap_or_default() });
+            self.send_watch_event(|| WatchEvent::Gone {
+                key: key.clone(),
+                uid: self.objects.cache.uid(key).unwrap_or_default(),
+            });
         }
-        self.objects.cache.forget(&lost);
+        self.objects.cache.evict(&lost);
         for key in lost {
-            self.queue(key, None);
+            self.queue_affected(key, None);
         }
     }
 
     /// Queues the reconciles and status writes that a change of this object may require.
-    fn queue(&self, key: Key, before: Option<&Live>) {
-        self.queues.mirror_if_written(&key);
+    fn queue_affected(&self, key: Key, before: Option<&Live>) {
+        self.queues.queue_write(&key);
         self.queue_for_networks(&key, before);
         if key.kind != Kind::Namespace {
             return self.queues.reconcile.add(key);
         }
         // The annotations of a Namespace may name pools for everything in it. Few changes are of annotations.
         let now = self.objects.cache.get(&key);
-        if annotations(before) != annotations(now.as_deref()) {
-            self.queues.reconcile.add_all(self.objects.cache.keys_in(Kind::Pod, &key.name));
-            self.queues.reconcile.add_all(self.objects.cache.keys_in(Kind::StatefulSet, &key.name));
-        } else if labels(before) != labels(now.as_deref()) {
+        if namespace_annotations(before) != namespace_annotations(now.as_deref()) {
+            self.queues.reconcile.add_all(self.objects.cache.keys_in_namespace(Kind::Pod, &key.name));
+            self.queues.reconcile.add_all(self.objects.cache.keys_in_namespace(Kind::StatefulSet, &key.name));
+        } else if namespace_labels(before) != namespace_labels(now.as_deref()) {
             // Pools may select the Namespace by its labels.
-            self.queues.reconcile.add_all(self.objects.cache.keys_in(Kind::StatefulSet, &key.name));
+            self.queues.reconcile.add_all(self.objects.cache.keys_in_namespace(Kind::StatefulSet, &key.name));
         }
         // A Namespace has no ledger action, but its annotations may be misspelt or invalid.
         self.queues.reconcile.add(key);
     }
 }
 
-fn why(error: &watcher::Error) -> String {
+fn format_watch_error(error: &watcher::Error) -> String {
     match error {
         watcher::Error::InitialListFailed(error)
         | watcher::Error::WatchStartFailed(error)
@@ -203,14 +207,14 @@ fn why(error: &watcher::Error) -> String {
     }
 }
 
-fn labels(live: Option<&Live>) -> Option<&BTreeMap<Name, Name>> {
+fn namespace_labels(live: Option<&Live>) -> Option<&BTreeMap<Name, Name>> {
     match &live?.object {
         Ok(Object::Namespace(namespace)) => Some(&namespace.metadata.labels),
         _ => None,
     }
 }
 
-fn annotations(live: Option<&Live>) -> Option<&BTreeMap<Name, Name>> {
+fn namespace_annotations(live: Option<&Live>) -> Option<&BTreeMap<Name, Name>> {
     match &live?.object {
         Ok(Object::Namespace(namespace)) => Some(&namespace.metadata.annotations).filter(|all| !all.is_empty()),
         _ => None,
@@ -227,12 +231,14 @@ mod tests {
 
     fn pod(uid: &str, annotations: &serde_json::Value) -> Live {
         let metadata = json!({"namespace": "db", "name": "pg-node1", "uid": uid, "annotations": annotations});
-        Pods::keep(serde_json::from_value(json!({"metadata": metadata})).expect("is a Pod")).expect("is kept").1
+        Pods::reduce_for_cache(serde_json::from_value(json!({"metadata": metadata})).expect("is a Pod"))
+            .expect("is kept")
+            .1
     }
 
-    fn informer(sightings: Option<mpsc::UnboundedSender<WatchEvent>>) -> Informer {
+    fn informer(watch_events: Option<mpsc::UnboundedSender<WatchEvent>>) -> Informer {
         let objects = Arc::new(Objects::new(Api::new().client()));
-        Informer { objects, queues: Arc::default(), report: Arc::default(), sightings }
+        Informer { objects, queues: Arc::default(), report: Arc::default(), watch_events }
     }
 
     #[tokio::test(start_paused = true)]
@@ -240,7 +246,7 @@ mod tests {
         // The in-memory API server answers lists, and never a watch.
         let informer = informer(None);
         let report = informer.report.clone();
-        let following = informer.follow::<Pods>(watch::Sender::new(false));
+        let following = informer.watch_kind::<Pods>(watch::Sender::new(false));
         tokio::time::timeout(Duration::from_secs(45), following).await.expect_err("it never ends");
         let down = report.state().watches[&Kind::Pod].down.clone().expect("it is down");
         assert!(down.ends_with("no response within 30 s"), "{down}");
@@ -248,14 +254,14 @@ mod tests {
 
     #[tokio::test]
     async fn a_pod_that_a_relist_replaces_or_omits_is_reported_as_gone() {
-        let (sender, mut sightings) = mpsc::unbounded_channel();
+        let (sender, mut watch_events) = mpsc::unbounded_channel();
         let informer = informer(Some(sender));
         for uid in ["1", "1", "2"] {
             let pod = json!({"metadata": {"name": "pg", "uid": uid, "resourceVersion": uid, "labels": {"app": "pg"}}});
-            informer.seen::<Pods>(&serde_json::from_value(pod).expect("is a Pod"));
+            informer.handle_apply::<Pods>(&serde_json::from_value(pod).expect("is a Pod"));
         }
-        informer.forget_all_but(Kind::Pod, &BTreeSet::new());
-        let told = std::iter::from_fn(|| sightings.try_recv().ok()).map(|sighting| match sighting {
+        informer.evict_unlisted(Kind::Pod, &BTreeSet::new());
+        let told = std::iter::from_fn(|| watch_events.try_recv().ok()).map(|make_event| match make_event {
             WatchEvent::Version { live, labels } => format!("{} {}", live.uid, labels["app"]),
             WatchEvent::Gone { uid, .. } => format!("{uid} gone"),
             WatchEvent::Listed(kind) => kind.name().to_owned(),
@@ -269,9 +275,9 @@ mod tests {
         let key = Key::pod(&"db".into(), &"pg-node1".into());
         let delete = |live: Live| {
             informer.objects.cache.apply(key.clone(), Arc::new(live.clone()));
-            informer.deleted(key.clone(), &live);
+            informer.handle_delete(key.clone(), &live);
             assert!(informer.objects.cache.get(&key).is_none());
-            (informer.objects.cache.deleted(&key), informer.queues.reconcile.due())
+            (informer.objects.cache.deleted_uid(&key), informer.queues.reconcile.due_count())
         };
         let mirror = json!({"kubernetes.io/config.mirror": "hash"});
         assert_eq!(delete(pod("1", &mirror)), (None, 1), "the API server is to be asked for it");

@@ -15,19 +15,19 @@ pub struct LaneQueues {
 }
 
 impl LaneQueues {
-    pub fn of(&self, lane: Lane) -> &Queue {
+    pub fn for_lane(&self, lane: Lane) -> &Queue {
         match lane {
             Lane::Placement => &self.placement,
             Lane::Addresses => &self.addresses,
         }
     }
 
-    fn of_key(&self, key: &Key) -> &Queue {
-        self.of(Lane::of(key.kind))
+    fn for_key(&self, key: &Key) -> &Queue {
+        self.for_lane(Lane::of(key.kind))
     }
 
     pub fn add(&self, key: Key) {
-        self.of_key(&key).add(key);
+        self.for_key(&key).add(key);
     }
 
     pub fn add_all(&self, keys: impl IntoIterator<Item = Key>) {
@@ -38,19 +38,19 @@ impl LaneQueues {
     }
 
     pub fn add_after(&self, key: Key, delay: Duration) {
-        self.of_key(&key).add_after(key, delay);
+        self.for_key(&key).add_after(key, delay);
     }
 
     pub fn retry(&self, key: Key) {
-        self.of_key(&key).retry(key);
+        self.for_key(&key).retry(key);
     }
 
-    pub fn succeeded(&self, key: &Key) {
-        self.of_key(key).succeeded(key);
+    pub fn reset_backoff(&self, key: &Key) {
+        self.for_key(key).reset_backoff(key);
     }
 
     #[cfg(test)]
-    pub fn due(&self) -> usize {
-        Lane::ALL.into_iter().map(|lane| self.of(lane).due()).sum()
+    pub fn due_count(&self) -> usize {
+        Lane::ALL.into_iter().map(|lane| self.for_lane(lane).due_count()).sum()
     }
 }

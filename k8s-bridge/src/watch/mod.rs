@@ -11,7 +11,7 @@
 //! | `lane_queues` | one such queue for each lane |
 //! | `work_queues` | the queues for reconciling, status writes and Reservations |
 //! | `objects` | cached and live reads |
-//! | `expiries` | backoff between relists |
+//! | `relist_backoff` | backoff between relists |
 //! | `watch_event` | informer events for the Egress gateway |
 //! | `pods` | looks up the Pod of a CNI ADD |
 //! | `informer` | lists and watches one kind |
@@ -19,13 +19,13 @@
 
 mod address_index;
 mod cache;
-mod expiries;
 mod informer;
 mod lane_queues;
 mod networks;
 mod objects;
 pub mod pods;
 mod queue;
+mod relist_backoff;
 mod watch_event;
 mod work_queues;
 

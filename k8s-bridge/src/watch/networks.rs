@@ -14,7 +14,7 @@ use kube::api::ApiResource;
 use tokio::sync::watch;
 use tracing::warn;
 
-use super::cache::NetworkList;
+use super::cache::NetworkSyncState;
 use super::informer::Informer;
 
 /// Whether a network annotation of a StatefulSet's Pod template contains this text.
@@ -26,20 +26,20 @@ fn mentions_network(set: &Live, text: &str) -> bool {
 
 impl Informer {
     /// Watches the networks whenever their CRD is installed, until the future is dropped.
-    pub async fn follow_networks(self) {
-        self.objects.cache.set_networks(NetworkList::Pending);
+    pub async fn watch_networks(self) {
+        self.objects.cache.set_network_sync_state(NetworkSyncState::Pending);
         let resource = ApiResource::erase::<Watched<Networks>>(&());
         let api = Api::all_with(self.objects.client.clone(), &resource);
         let mut resource = OptionalResource::new(api, None, AbsenceCheck::Discovery(resource));
         loop {
             match resource.probe_after_backoff(Some(&self.objects.networks_wanted)).await {
-                Availability::Served => self.follow_while_defined().await,
+                Availability::Served => self.watch_until_crd_deleted().await,
                 Availability::Missing => {
-                    self.forget_all_but(Kind::Network, &BTreeSet::new());
-                    self.objects.cache.set_networks(NetworkList::Off);
+                    self.evict_unlisted(Kind::Network, &BTreeSet::new());
+                    self.objects.cache.set_network_sync_state(NetworkSyncState::Off);
                 }
                 Availability::Unknown(RequestError::Kube(kube::Error::Api(status))) if status.code == 403 => {
-                    let is_news = self.note_known();
+                    let is_news = self.mark_networks_synced();
                     if is_news {
                         warn!(why = status.message, "cannot watch NetworkAttachmentDefinitions; ignoring them");
                     }
@@ -50,22 +50,22 @@ impl Informer {
         }
     }
 
-    async fn follow_while_defined(&self) {
-        self.objects.cache.set_networks(NetworkList::Pending);
+    async fn watch_until_crd_deleted(&self) {
+        self.objects.cache.set_network_sync_state(NetworkSyncState::Pending);
         let (sender, mut listed) = watch::channel(false);
-        tokio::join!(self.clone().follow::<Networks>(sender), async {
+        tokio::join!(self.clone().watch_kind::<Networks>(sender), async {
             if listed.wait_for(|is_listed| *is_listed).await.is_ok() {
-                self.note_known();
+                self.mark_networks_synced();
             }
         });
         self.report.change(|state| state.watches.remove(&Kind::Network));
     }
 
     /// Returns whether the state changed. If so, StatefulSets are queued, to be warned of missing networks.
-    fn note_known(&self) -> bool {
-        let is_news = self.objects.cache.set_networks(NetworkList::Known) != NetworkList::Known;
+    fn mark_networks_synced(&self) -> bool {
+        let is_news = self.objects.cache.set_network_sync_state(NetworkSyncState::Synced) != NetworkSyncState::Synced;
         if is_news {
-            self.queue_joining("");
+            self.queue_sets_by_network("");
         }
         is_news
     }
@@ -76,23 +76,25 @@ impl Informer {
         let version = |live: &Live| (live.uid.clone(), live.generation);
         let is_other_spec = before.map(version) != now.as_deref().map(version);
         match key.kind {
-            Kind::Network => self.queue_joining(&key.name),
-            Kind::IpPool if is_other_spec && self.objects.cache.networks() == NetworkList::Known => {
-                self.queue_joining("");
+            Kind::Network => self.queue_sets_by_network(&key.name),
+            Kind::IpPool if is_other_spec && self.objects.cache.network_sync_state() == NetworkSyncState::Synced => {
+                self.queue_sets_by_network("");
             }
             Kind::StatefulSet if is_other_spec && now.as_deref().is_some_and(|set| mentions_network(set, "")) => {
                 self.objects.networks_wanted.notify_one();
-                self.queues.reconcile.add_all(self.objects.cache.pods_of(key));
+                self.queues.reconcile.add_all(self.objects.cache.list_pods_by_set_name(key));
             }
             _ => {}
         }
     }
 
     /// Queues the StatefulSets whose networks annotation contains a text, together with their Pods.
-    fn queue_joining(&self, text: &str) {
+    fn queue_sets_by_network(&self, text: &str) {
         let cache = &self.objects.cache;
-        let sets = cache.all(Kind::StatefulSet).into_iter();
+        let sets = cache.list(Kind::StatefulSet).into_iter();
         let sets = sets.filter(|(_, set)| mentions_network(set, text));
-        self.queues.reconcile.add_all(sets.flat_map(|(key, _)| cache.pods_of(&key).into_iter().chain([key])));
+        self.queues
+            .reconcile
+            .add_all(sets.flat_map(|(key, _)| cache.list_pods_by_set_name(&key).into_iter().chain([key])));
     }
 }

@@ -8,7 +8,7 @@ use holdfast_k8s_client::{
 };
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::{Kind, Object};
-use holdfast_k8s_translate::Surroundings;
+use holdfast_k8s_translate::ObjectLookup;
 use holdfast_statemachine::command::StatefulSetId;
 use kube::{Api, Client, Resource};
 use tokio::sync::Notify;
@@ -25,7 +25,7 @@ pub struct Objects {
     is_reserved: Box<dyn Fn(&StatefulSetId) -> bool + Send + Sync>,
 }
 
-impl Surroundings for Objects {
+impl ObjectLookup for Objects {
     fn object(&self, key: &Key) -> Option<Object> {
         self.cache.object(key)
     }

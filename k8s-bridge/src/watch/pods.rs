@@ -7,14 +7,14 @@ use holdfast_statemachine::row::PodRef;
 use parking_lot::Mutex;
 
 pub use crate::events::node_problems::NodeProblems;
-use holdfast_k8s_client::{Live, answered};
+use holdfast_k8s_client::{Live, with_timeout};
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::network::selects_networks;
 use holdfast_k8s_objects::{Kind, Object};
-use holdfast_k8s_translate::{self as translate, PodWish};
+use holdfast_k8s_translate::{self as translate, PodRequest};
 
 use crate::watch::Objects;
-use crate::watch::cache::NetworkList;
+use crate::watch::cache::NetworkSyncState;
 
 pub use holdfast_k8s_objects::static_pod::runtime_uid;
 
@@ -39,22 +39,22 @@ pub enum Unserved {
 
 impl PodView {
     /// Serves lookups from these objects until their leader session ends.
-    pub(crate) fn show(&self, objects: &Arc<Objects>) {
+    pub(crate) fn set_objects(&self, objects: &Arc<Objects>) {
         *self.objects.lock() = Arc::downgrade(objects);
     }
 
     /// Validates a Pod of `node` and returns its address request. `pod.uid` is the container runtime's, or empty.
-    pub async fn wish(&self, node: &Name, pod: &PodRef) -> Result<PodWish, Unserved> {
+    pub async fn resolve_request(&self, node: &Name, pod: &PodRef) -> Result<PodRequest, Unserved> {
         let objects = self.objects.lock().upgrade();
         let objects = objects.ok_or(Unserved::Unknown("the leader is not watching the Kubernetes API".to_owned()))?;
         let key = Key::pod(&pod.namespace, &pod.name);
         let live = match objects.cache.get(&key) {
             // Without a UID, an earlier Pod of this name in the cache could not be detected.
-            Some(live) if !pod.uid.is_empty() && mismatch(&key, &live, node, pod).is_none() => live,
+            Some(live) if !pod.uid.is_empty() && find_mismatch(&key, &live, node, pod).is_none() => live,
             // The kubelet's watch may be ahead of ours.
             _ => fetch(&objects, &key).await?,
         };
-        if let Some(why) = mismatch(&key, &live, node, pod) {
+        if let Some(why) = find_mismatch(&key, &live, node, pod) {
             return Err(Unserved::Refused(why));
         }
         // The reconciler would mistake this Pod for the earlier one, and free its addresses.
@@ -71,10 +71,12 @@ impl PodView {
         let (Ok(object), Ok(Object::Namespace(namespace))) = (&live.object, &namespace.object) else {
             return Err(Unserved::Refused(format!("{key} or its Namespace is invalid")));
         };
-        if objects.cache.networks() == NetworkList::Pending && selects_networks(&object.metadata().annotations) {
+        if objects.cache.network_sync_state() == NetworkSyncState::Pending
+            && selects_networks(&object.metadata().annotations)
+        {
             return Err(Unserved::NotYet("the leader has not yet listed the NetworkAttachmentDefinitions".to_owned()));
         }
-        let wish = translate::pod_wish_among(object, namespace, &*objects).map_err(|problems| {
+        let wish = translate::pod_request_with_networks(object, namespace, &*objects).map_err(|problems| {
             Unserved::Refused(problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))
         })?;
         if let Some(set) = wish.lacking.as_ref().map(Key::stateful_set) {
@@ -90,17 +92,23 @@ impl PodView {
         }
         Ok(wish)
     }
+
+    #[doc(hidden)]
+    #[deprecated = "use `resolve_request`"]
+    pub async fn wish(&self, node: &Name, pod: &PodRef) -> Result<PodRequest, Unserved> {
+        self.resolve_request(node, pod).await
+    }
 }
 
 async fn fetch(objects: &Objects, key: &Key) -> Result<Arc<Live>, Unserved> {
-    let answer = answered(objects.fetch(key)).await;
+    let answer = with_timeout(objects.fetch(key)).await;
     let answer =
         answer.map_err(|why| Unserved::Unknown(format!("failed to get {key} from the Kubernetes API: {why}")))?;
     answer.map_err(|_| Unserved::Refused(format!("{key} not found")))
 }
 
 /// Why an object is not the running Pod in the Node's request.
-fn mismatch(key: &Key, live: &Live, node: &Name, named: &PodRef) -> Option<String> {
+fn find_mismatch(key: &Key, live: &Live, node: &Name, named: &PodRef) -> Option<String> {
     match &live.object {
         Ok(Object::Pod(pod)) if pod.spec.node_name.as_ref() != Some(node) => {
             Some(format!("{key} is not on Node {node}"))

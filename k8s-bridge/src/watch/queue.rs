@@ -69,12 +69,12 @@ impl Queue {
         self.add_after(key, pause(failures));
     }
 
-    pub fn succeeded(&self, key: &Key) {
+    pub fn reset_backoff(&self, key: &Key) {
         self.keys.lock().failures.remove(key);
     }
 
     /// Waits until keys are due, and takes them all, sorted. There may be only one consumer at a time.
-    pub async fn take(&self) -> Vec<Key> {
+    pub async fn take_due(&self) -> Vec<Key> {
         loop {
             let next = {
                 let mut keys = self.keys.lock();
@@ -96,7 +96,7 @@ impl Queue {
         }
     }
 
-    pub fn due(&self) -> usize {
+    pub fn due_count(&self) -> usize {
         self.keys.lock().due.len()
     }
 }
@@ -116,9 +116,9 @@ mod tests {
         let queue = Queue::default();
         queue.add_all([key(Kind::Egress, "a"), key(Kind::Node, "n"), key(Kind::IpPool, "p")]);
         queue.add(key(Kind::Egress, "a"));
-        let taken = queue.take().await;
+        let taken = queue.take_due().await;
         assert_eq!(taken, [key(Kind::IpPool, "p"), key(Kind::Node, "n"), key(Kind::Egress, "a")]);
-        assert_eq!(queue.due(), 0);
+        assert_eq!(queue.due_count(), 0);
     }
 
     #[tokio::test]
@@ -126,8 +126,8 @@ mod tests {
         let queue = Queue::default();
         queue.add_after(key(Kind::Node, "n"), Duration::from_millis(5));
         queue.add(key(Kind::Node, "n"));
-        assert_eq!(queue.take().await, [key(Kind::Node, "n")]);
-        assert_eq!(queue.take().await, [key(Kind::Node, "n")]);
+        assert_eq!(queue.take_due().await, [key(Kind::Node, "n")]);
+        assert_eq!(queue.take_due().await, [key(Kind::Node, "n")]);
     }
 
     #[tokio::test]
@@ -135,7 +135,7 @@ mod tests {
         let queue = std::sync::Arc::new(Queue::default());
         let taker = tokio::spawn({
             let queue = queue.clone();
-            async move { queue.take().await }
+            async move { queue.take_due().await }
         });
         tokio::task::yield_now().await;
         queue.add(key(Kind::IpPool, "p"));
@@ -150,7 +150,7 @@ mod tests {
         queue.retry(node.clone());
         queue.retry(node.clone());
         assert_eq!(failures(), Some(2));
-        queue.succeeded(&node);
+        queue.reset_backoff(&node);
         assert_eq!(failures(), None);
     }
 }

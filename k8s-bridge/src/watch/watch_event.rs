@@ -21,7 +21,7 @@ pub enum WatchEvent {
 
 impl WatchEvent {
     /// Returns `false` for a version that could not be parsed.
-    pub fn is_about(&self, kind: Kind) -> bool {
+    pub fn has_kind(&self, kind: Kind) -> bool {
         match self {
             WatchEvent::Version { live, .. } => live.object.as_ref().is_ok_and(|object| object.kind() == kind),
             WatchEvent::Gone { key, .. } => key.kind == kind,

@@ -10,7 +10,7 @@ use super::queue::Queue;
 use crate::diagnostics::trace::WaitingTraces;
 
 /// The delay of a Reservation write. It batches changes, and lets the writes that Pods and Egresses wait for go first.
-const LAG: Duration = Duration::from_millis(500);
+const RESERVATION_WRITE_DELAY: Duration = Duration::from_millis(500);
 
 /// The keys that wait for a reconcile, and those that wait for a write.
 ///
@@ -32,15 +32,15 @@ impl WorkQueues {
     pub const MIRRORED: [Kind; 3] = [Kind::IpPool, Kind::ExternalIpPool, Kind::Egress];
 
     /// Queues a write of an object if the bridge writes its kind. For a StatefulSet, queues its Reservation.
-    pub fn mirror_if_written(&self, key: &Key) {
+    pub fn queue_write(&self, key: &Key) {
         if WorkQueues::MIRRORED.contains(&key.kind) {
             self.mirror.add(key.clone());
         } else if key.kind == Kind::StatefulSet {
-            self.show_reservation(key.clone());
+            self.queue_reservation_write(key.clone());
         }
     }
 
-    pub fn show_reservation(&self, stateful_set: Key) {
-        self.reservations.add_after(stateful_set, LAG);
+    pub fn queue_reservation_write(&self, stateful_set: Key) {
+        self.reservations.add_after(stateful_set, RESERVATION_WRITE_DELAY);
     }
 }

@@ -22,13 +22,13 @@ pub fn or_absent<K: Resource, T>(
 ) -> Result<Result<T, Absent>, kube::Error> {
     match answer {
         Ok(found) => Ok(Ok(found)),
-        Err(kube::Error::Api(status)) if is_about::<K>(&status, resource, name) => Ok(Err(Absent(()))),
+        Err(kube::Error::Api(status)) if is_not_found_for::<K>(&status, resource, name) => Ok(Err(Absent(()))),
         Err(error) => Err(error),
     }
 }
 
 /// Whether a Status is a `NotFound` for exactly this object. `details.kind` holds the resource (`pods`).
-fn is_about<K: Resource>(status: &Status, resource: &K::DynamicType, name: &str) -> bool {
+fn is_not_found_for<K: Resource>(status: &Status, resource: &K::DynamicType, name: &str) -> bool {
     let Some(details) = &status.details else { return false };
     status.reason == reason::NOT_FOUND
         && !name.is_empty()

@@ -23,8 +23,8 @@ pub use backoff::{Backoff, PAUSE_MAX, pause};
 pub use listing::list_all;
 pub use live::{Live, is_newer};
 pub use optional_resource::{AbsenceCheck, Availability, OptionalResource, is_served};
-pub use response::{FailedRequest, PATIENCE, RequestError, answered, cause};
+pub use response::{FailedRequest, REQUEST_TIMEOUT, RequestError, cause, with_timeout};
 pub use watched::{
     Egresses, ExternalIpPools, IpPools, Namespaces, Networks, Nodes, Pods, StatefulSets, Watchable, Watched,
-    shows_static_pod,
+    is_mirror_pod,
 };

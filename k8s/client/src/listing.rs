@@ -7,9 +7,9 @@ use kube::api::ListParams;
 use serde::de::DeserializeOwned;
 
 use super::backoff::pause;
-use super::response::{RequestError, answered};
+use super::response::{RequestError, with_timeout};
 
-const PAGE: u32 = 500;
+const PAGE_SIZE: u32 = 500;
 /// The most consecutive attempts for one page.
 const TRIES: u32 = 4;
 
@@ -24,10 +24,10 @@ where
     I: IntoIterator<Item = T>,
 {
     let mut kept = Vec::new();
-    let mut page = ListParams::default().limit(PAGE);
+    let mut page = ListParams::default().limit(PAGE_SIZE);
     let mut failures = 0;
     loop {
-        let error = match answered(api.list(&page)).await {
+        let error = match with_timeout(api.list(&page)).await {
             Ok(list) => {
                 failures = 0;
                 kept.extend(list.items.iter().flat_map(&mut keep));
@@ -41,7 +41,7 @@ where
         };
         if error.status_code() == Some(410) {
             kept.clear();
-            page = ListParams::default().limit(PAGE);
+            page = ListParams::default().limit(PAGE_SIZE);
         }
         failures += 1;
         if failures == TRIES {

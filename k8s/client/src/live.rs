@@ -12,7 +12,9 @@ use serde_json::Value;
 pub struct Live {
     /// The parsed object, or the parse error.
     pub object: Result<Object, FieldProblem>,
+    /// `metadata.uid`.
     pub uid: Name,
+    /// `metadata.resourceVersion`.
     pub resource_version: Name,
     /// `metadata.generation`, if its kind counts it.
     pub generation: Option<i64>,
@@ -24,12 +26,13 @@ pub struct Live {
 
 impl Live {
     /// The object's ledger action, ignoring its Namespace's annotations.
-    pub fn asked(&self) -> Option<Action> {
+    pub fn desired_action(&self) -> Option<Action> {
         translate::translate(self.object.as_ref().ok()?, None).ok()?.action
     }
 
-    pub fn asked_pool(&self) -> Option<PutPool> {
-        match self.asked()? {
+    /// The same for a pool.
+    pub fn desired_pool(&self) -> Option<PutPool> {
+        match self.desired_action()? {
             Action::PutPool(put) => Some(put),
             _ => None,
         }

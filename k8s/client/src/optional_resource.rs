@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::absence::or_absent;
 use super::backoff::{PAUSE_MAX, pause};
-use super::response::{RequestError, answered};
+use super::response::{RequestError, with_timeout};
 
 /// The source that confirms that a resource is missing.
 pub enum AbsenceCheck {
@@ -64,9 +64,9 @@ impl OptionalResource {
             }
             self.failures = self.failures.saturating_add(1);
         }
-        let availability = match answered(self.api.list(&self.params)).await {
+        let availability = match with_timeout(self.api.list(&self.params)).await {
             Ok(_) => Availability::Served,
-            Err(error) if error.status_code() == Some(404) => match answered(Box::pin(self.is_missing())).await {
+            Err(error) if error.status_code() == Some(404) => match with_timeout(Box::pin(self.is_missing())).await {
                 Ok(true) => Availability::Missing,
                 Ok(false) => Availability::Unknown(error),
                 Err(error) => Availability::Unknown(error),

@@ -4,13 +4,14 @@ use std::error::Error;
 use std::fmt::{Display, Write};
 use std::time::Duration;
 
-pub const PATIENCE: Duration = Duration::from_secs(15);
+/// The timeout of one request to the API server.
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The failure of a request. Its message includes all causes.
 #[derive(Debug, thiserror::Error)]
 pub enum RequestError {
     /// No response arrived in time.
-    #[error("request timed out after {} s", PATIENCE.as_secs())]
+    #[error("request timed out after {} s", REQUEST_TIMEOUT.as_secs())]
     Timeout,
     /// The API server returned an error, or is unreachable.
     #[error("{}", cause(.0))]
@@ -38,8 +39,8 @@ impl RequestError {
 }
 
 /// The answer, or why there is none.
-pub async fn answered<T>(request: impl Future<Output = Result<T, kube::Error>>) -> Result<T, RequestError> {
-    Ok(tokio::time::timeout(PATIENCE, request).await.map_err(|_| RequestError::Timeout)??)
+pub async fn with_timeout<T>(request: impl Future<Output = Result<T, kube::Error>>) -> Result<T, RequestError> {
+    Ok(tokio::time::timeout(REQUEST_TIMEOUT, request).await.map_err(|_| RequestError::Timeout)??)
 }
 
 /// Formats an error as one line: the API server's Status, or the transport error with all of its sources.

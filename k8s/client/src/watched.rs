@@ -22,6 +22,7 @@ use super::live::Live;
 
 /// A kind that is watched.
 pub trait Watchable: Clone + fmt::Debug + Send + Sync + 'static {
+    /// The kind.
     const KIND: Kind;
     /// The path segment of its collection.
     const PLURAL: &'static str;
@@ -31,13 +32,14 @@ pub trait Watchable: Clone + fmt::Debug + Send + Sync + 'static {
     type Wire: DeserializeOwned;
 
     /// Reduces an object to its cached form.
-    fn keep(wire: Self::Wire) -> Result<(objects::ObjectMeta, Live), serde_json::Error>;
+    fn reduce_for_cache(wire: Self::Wire) -> Result<(objects::ObjectMeta, Live), serde_json::Error>;
 }
 
 /// An object of a watched kind, with the metadata that kube's watcher needs.
 #[derive(Clone, Debug)]
 pub struct Watched<T> {
     meta: ObjectMeta,
+    /// The cached form.
     pub live: Arc<Live>,
     /// The labels, which `live` may have dropped.
     pub labels: Labels,
@@ -45,6 +47,7 @@ pub struct Watched<T> {
 }
 
 impl<T: Watchable> Watched<T> {
+    /// The key of the object in the cache and the work queues.
     pub fn key(&self) -> Key {
         let name = |name: &Option<String>| Name::from(name.as_deref().unwrap_or_default());
         Key { kind: T::KIND, namespace: name(&self.meta.namespace), name: name(&self.meta.name) }
@@ -58,7 +61,7 @@ impl<T: Watchable> Watched<T> {
 
 impl<'de, T: Watchable> Deserialize<'de> for Watched<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let (metadata, live) = T::keep(T::Wire::deserialize(deserializer)?).map_err(D::Error::custom)?;
+        let (metadata, live) = T::reduce_for_cache(T::Wire::deserialize(deserializer)?).map_err(D::Error::custom)?;
         let text = |name: &Name| Some(name.to_string());
         let meta = ObjectMeta {
             name: text(&metadata.name),
@@ -113,12 +116,12 @@ macro_rules! typed {
             type Scope = $scope;
             type Wire = $type;
 
-            fn keep(mut wire: $type) -> Result<(objects::ObjectMeta, Live), serde_json::Error> {
+            fn reduce_for_cache(mut wire: $type) -> Result<(objects::ObjectMeta, Live), serde_json::Error> {
                 if let Some(uid) = static_pod::uid(&wire.metadata).filter(|_| Self::KIND == Kind::Pod) {
                     wire.metadata.uid = Some(uid);
                 }
                 let metadata = wire.metadata.clone();
-                trim($kind, &mut wire.metadata);
+                trim_metadata($kind, &mut wire.metadata);
                 let live = Live {
                     uid: metadata.uid.clone().unwrap_or_default(),
                     resource_version: metadata.resource_version.clone().unwrap_or_default(),
@@ -146,8 +149,8 @@ macro_rules! custom {
             type Scope = $scope;
             type Wire = Value;
 
-            fn keep(wire: Value) -> Result<(objects::ObjectMeta, Live), serde_json::Error> {
-                keep_custom($kind, wire)
+            fn reduce_for_cache(wire: Value) -> Result<(objects::ObjectMeta, Live), serde_json::Error> {
+                reduce_custom($kind, wire)
             }
         }
     };
@@ -165,12 +168,12 @@ custom!(Egresses, Kind::Egress, "egresses", ClusterResourceScope);
 custom!(Networks, Kind::Network, "network-attachment-definitions", NamespaceResourceScope);
 
 /// Whether an object is a mirror Pod. Its deletion does not prove that the static Pod is gone.
-pub fn shows_static_pod(live: &Live) -> bool {
+pub fn is_mirror_pod(live: &Live) -> bool {
     static_pod::hash(&live.uid).is_some()
 }
 
 /// Drops the labels and annotations that nothing reads from the cache.
-fn trim(kind: Kind, metadata: &mut objects::ObjectMeta) {
+fn trim_metadata(kind: Kind, metadata: &mut objects::ObjectMeta) {
     if kind != Kind::Node && kind != Kind::Namespace {
         metadata.labels.clear();
     }
@@ -186,7 +189,7 @@ fn trim(kind: Kind, metadata: &mut objects::ObjectMeta) {
     }
 }
 
-fn keep_custom(kind: Kind, mut wire: Value) -> Result<(objects::ObjectMeta, Live), serde_json::Error> {
+fn reduce_custom(kind: Kind, mut wire: Value) -> Result<(objects::ObjectMeta, Live), serde_json::Error> {
     let metadata: objects::ObjectMeta = Deserialize::deserialize(wire.get("metadata").unwrap_or(&Value::Null))?;
     let managers = wire.pointer_mut("/metadata/managedFields").map(Value::take).unwrap_or_default();
     let status = wire.get_mut("status").map(Value::take).unwrap_or_default();
@@ -212,18 +215,18 @@ mod tests {
         let metadata = json!({"namespace": namespace, "name": name, "uid": "own", "annotations": annotations});
         let wire =
             serde_json::from_value(json!({"metadata": metadata, "spec": {"template": {}}})).expect("is an object");
-        T::keep(wire).expect("is kept").1
+        T::reduce_for_cache(wire).expect("is kept").1
     }
 
     #[test]
     fn only_a_pod_with_a_short_hash_is_a_mirror_pod() {
-        assert!(shows_static_pod(&annotated::<Pods>("db", "pg", &"a".repeat(64))));
+        assert!(is_mirror_pod(&annotated::<Pods>("db", "pg", &"a".repeat(64))));
         for other in [
             annotated::<Pods>("db", "pg", ""),
             annotated::<Pods>("db", "pg", &"a".repeat(65)),
             annotated::<StatefulSets>("db", "pg", "hash"),
         ] {
-            assert_eq!((&*other.uid, shows_static_pod(&other)), ("own", false));
+            assert_eq!((&*other.uid, is_mirror_pod(&other)), ("own", false));
         }
     }
 

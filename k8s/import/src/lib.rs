@@ -27,15 +27,15 @@ pub use plan::{Holder, Plan, Request};
 pub use ranges::checked_range;
 
 use holdfast_k8s_client::{
-    ExternalIpPools, IpPools, Namespaces, Networks, Pods, Watchable, Watched, answered, list_all,
+    ExternalIpPools, IpPools, Namespaces, Networks, Pods, Watchable, Watched, list_all, with_timeout,
 };
 use holdfast_k8s_objects::Object;
 use holdfast_k8s_status::{ListedAddress, left_out, listed_items};
 
 /// How long the controller may take to record the holders. Status writes of a large pool are rate limited.
-const PATIENCE: Duration = Duration::from_mins(2);
+const RECORD_TIMEOUT: Duration = Duration::from_mins(2);
 /// The interval between two checks of the pools.
-const PAUSE: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Reads the cluster and plans the import.
 pub async fn plan(client: &Client, request: &Request) -> Result<Plan, String> {
@@ -43,13 +43,13 @@ pub async fn plan(client: &Client, request: &Request) -> Result<Plan, String> {
 }
 
 async fn list_objects(client: &Client, request: &Request) -> Result<Vec<Object>, FailedRequest> {
-    let mut objects = all::<IpPools>(client).await?;
-    objects.extend(all::<ExternalIpPools>(client).await?);
+    let mut objects = fetch_objects::<IpPools>(client).await?;
+    objects.extend(fetch_objects::<ExternalIpPools>(client).await?);
     objects.extend(match request.network {
-        Some(_) => all::<Networks>(client).await?,
-        None => all::<Namespaces>(client).await?,
+        Some(_) => fetch_objects::<Networks>(client).await?,
+        None => fetch_objects::<Namespaces>(client).await?,
     });
-    objects.extend(all::<Pods>(client).await?);
+    objects.extend(fetch_objects::<Pods>(client).await?);
     Ok(objects)
 }
 
@@ -58,38 +58,36 @@ async fn list_objects(client: &Client, request: &Request) -> Result<Vec<Object>,
 pub async fn apply(client: &Client, request: &Request, first: &Plan) -> Result<Plan, String> {
     for pool in &first.pools {
         let (api, patch) = (Watched::<IpPools>::api(client.clone()), Patch::Apply(pool));
-        let applied = answered(api.patch(name_of(pool), &PatchParams::apply("holdfast-import"), &patch)).await;
+        let applied = with_timeout(api.patch(name_of(pool), &PatchParams::apply("holdfast-import"), &patch)).await;
         applied.map_err(|why| format!("failed to apply IPPool {}: {why}", name_of(pool)))?;
     }
     let began = Instant::now();
     loop {
         // The previous IPAM goes on allocating until the switch.
         let now = plan(client, request).await?;
-        let obstacle = match (now.conflicts.first(), now.starting.first()) {
+        let blocker = match (now.conflicts.first(), now.starting.first()) {
             (Some(conflict), _) => Some(conflict.clone()),
             (None, Some(pod)) => Some(format!("{pod} is being set up, and shows no IP yet: wait for it, or delete it")),
-            (None, None) => unrecorded(client, &now).await.map_err(|error| error.to_string())?,
+            (None, None) => find_unrecorded_holder(client, &now).await.map_err(|error| error.to_string())?,
         };
-        let Some(obstacle) = obstacle else {
+        let Some(blocker) = blocker else {
             for patch in &now.patches {
-                change(client, patch).await.map_err(|error| format!("{error}; repeat the import"))?;
+                apply_patch(client, patch).await.map_err(|error| format!("{error}; repeat the import"))?;
             }
             return Ok(now);
         };
-        if began.elapsed() > PATIENCE {
-            return Err(format!(
-                "{obstacle}; the pools exist, but no Pod uses them yet, so the import can be repeated"
-            ));
+        if began.elapsed() > RECORD_TIMEOUT {
+            return Err(format!("{blocker}; the pools exist, but no Pod uses them yet, so the import can be repeated"));
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Describes the first holder that the pools' status lacks, if any.
-async fn unrecorded(client: &Client, plan: &Plan) -> Result<Option<String>, FailedRequest> {
+async fn find_unrecorded_holder(client: &Client, plan: &Plan) -> Result<Option<String>, FailedRequest> {
     let todo = "check with `holdfast status` that the controller runs in mode standalone at cluster version 2";
     for name in plan.pools.iter().map(name_of) {
-        let pool = answered(Watched::<IpPools>::api(client.clone()).get(name)).await;
+        let pool = with_timeout(Watched::<IpPools>::api(client.clone()).get(name)).await;
         let live = pool.map_err(|error| error.with_context(format!("failed to get IPPool {name}")))?.live;
         if live.status.is_null() {
             return Ok(Some(format!("IPPool {name} has no status: {todo}")));
@@ -108,17 +106,17 @@ async fn unrecorded(client: &Client, plan: &Plan) -> Result<Option<String>, Fail
     Ok(None)
 }
 
-async fn change(client: &Client, patch: &Value) -> Result<(), FailedRequest> {
+async fn apply_patch(client: &Client, patch: &Value) -> Result<(), FailedRequest> {
     let api: Api<DynamicObject> = match patch["metadata"]["namespace"].as_str() {
         Some(within) => Api::namespaced_with(client.clone(), within, &ApiResource::erase::<Watched<Networks>>(&())),
         None => Api::all_with(client.clone(), &ApiResource::erase::<Watched<Namespaces>>(&())),
     };
-    let changed = answered(api.patch(name_of(patch), &PatchParams::default(), &Patch::Merge(patch))).await;
+    let changed = with_timeout(api.patch(name_of(patch), &PatchParams::default(), &Patch::Merge(patch))).await;
     let kind = patch["kind"].as_str().unwrap_or_default();
     changed.map(drop).map_err(|error| error.with_context(format!("failed to patch {kind} {}", name_of(patch))))
 }
 
-async fn all<T: Watchable>(client: &Client) -> Result<Vec<Object>, FailedRequest>
+async fn fetch_objects<T: Watchable>(client: &Client) -> Result<Vec<Object>, FailedRequest>
 where
     Watched<T>: Resource<DynamicType = ()>,
 {

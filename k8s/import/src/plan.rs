@@ -76,8 +76,8 @@ impl Plan {
         let (mut plan, mut flat_path) = (Plan::default(), Value::Null);
         let previous = if let Some(named) = &named {
             let about = format!("NetworkAttachmentDefinition {named}");
-            let network = networks.clone().find(|it| name_of(it) == *named).ok_or(format!("{about} not found"))?;
-            let ipam = plugin_of(network).unwrap_or_default()["ipam"].take();
+            let network = networks.clone().find(|it| network_id(it) == *named).ok_or(format!("{about} not found"))?;
+            let ipam = read_main_plugin(network).unwrap_or_default()["ipam"].take();
             if ipam["type"] == "whereabouts" && ipam["configuration_path"].is_null() && request.flat_file.is_none() {
                 plan.warnings.push(FLAT_FILE_WARNING.to_owned());
             }
@@ -92,31 +92,32 @@ impl Plan {
             plan.conflicts.extend(previous.conflicts.iter().map(|why| format!("--range: {why}")));
             previous
         };
-        let pools = named_pools(&request.pool, previous.subnets.clone());
+        let pools = assign_pool_names(&request.pool, previous.subnets.clone());
         plan.add_pools(&pools, objects);
         let mut switched = BTreeSet::new();
         // The requested network goes last, so that an interrupted import can be repeated.
-        let (last, others): (Vec<&Network>, Vec<&Network>) = networks.partition(|it| Some(name_of(it)) == named);
+        let (last, others): (Vec<&Network>, Vec<&Network>) = networks.partition(|it| Some(network_id(it)) == named);
         for network in others.into_iter().chain(last) {
-            let has_same_file = plugin_of(network).unwrap_or_default()["ipam"]["configuration_path"] == flat_path;
+            let has_same_file =
+                read_main_plugin(network).unwrap_or_default()["ipam"]["configuration_path"] == flat_path;
             let flat_file = request.flat_file.as_ref().filter(|_| has_same_file);
             let own = read_ipam(network, &request.gateways, flat_file).or_else(|_| read_ipam(network, &[], flat_file));
             if let Some(why) = own.as_ref().err().filter(|_| count_previous_ipams(network) > 0) {
-                let name = name_of(network);
+                let name = network_id(network);
                 plan.warnings.push(format!("check that NetworkAttachmentDefinition {name} has other ranges: {why}"));
             }
             let own = own.unwrap_or_default();
             if named.is_some() && (&own.subnets, &own.network_name) == (&previous.subnets, &previous.network_name) {
-                switched.insert(Some(Name::from(name_of(network))));
+                switched.insert(Some(Name::from(network_id(network))));
                 plan.switch_network(network, &own, &pools);
-            } else if let Some(pool) = overlapping(&pools, own.subnets.iter().flat_map(|it| &it.ranges)) {
-                let name = name_of(network);
+            } else if let Some(pool) = find_overlapping_pool(&pools, own.subnets.iter().flat_map(|it| &it.ranges)) {
+                let name = network_id(network);
                 plan.conflicts.push(format!(
                     "NetworkAttachmentDefinition {name} also allocates from the ranges of IPPool {pool}: give both \
                      networks the same ipam, or disjoint ranges"
                 ));
-            } else if names_only(network, &pools) {
-                switched.insert(Some(Name::from(name_of(network))));
+            } else if is_already_switched(network, &pools) {
+                switched.insert(Some(Name::from(network_id(network))));
             }
         }
         if named.is_none() {
@@ -140,19 +141,19 @@ impl Plan {
                 "spec": subnet.pool_spec(),
             });
             let wanted = Object::from_value(Kind::IpPool, &pool).map_err(InvalidPool::Malformed);
-            let wanted = wanted.and_then(|pool| usable(&pool));
+            let wanted = wanted.and_then(|pool| usable_ranges(&pool));
             if let Err(why) = &wanted {
                 self.conflicts.push(format!("IPPool {name} would be invalid: {why}"));
             }
             let namesake =
                 existing.extract_if(.., |it| it.kind() == Kind::IpPool && it.metadata().name == *name).next();
-            if namesake.is_some_and(|namesake| usable(namesake) != wanted) {
+            if namesake.is_some_and(|namesake| usable_ranges(namesake) != wanted) {
                 self.conflicts.push(format!("IPPool {name} exists with other ranges: choose another name with --pool"));
             }
             self.pools.push(pool);
         }
         for other in existing {
-            if let Some(pool) = overlapping(pools, &usable(other).unwrap_or_default()) {
+            if let Some(pool) = find_overlapping_pool(pools, &usable_ranges(other).unwrap_or_default()) {
                 self.conflicts.push(format!("{} overlaps IPPool {pool}: delete or shrink it", other.reference()));
             }
         }
@@ -172,7 +173,8 @@ impl Plan {
         let second_ipam =
             (count_previous_ipams(network) > 1).then(|| "several plugins have an ipam: keep one".to_owned());
         let conflicts = version_conflict.iter().chain(&second_ipam).chain(&previous.conflicts);
-        self.conflicts.extend(conflicts.map(|why| format!("NetworkAttachmentDefinition {}: {why}", name_of(network))));
+        self.conflicts
+            .extend(conflicts.map(|why| format!("NetworkAttachmentDefinition {}: {why}", network_id(network))));
         let Some(plugin) = main_plugin(&mut config) else { return };
         plugin["ipam"] = previous.build_section(&pools.iter().map(|(name, _)| name).collect::<Vec<_>>());
         let metadata = &network.metadata;
@@ -195,7 +197,7 @@ impl Plan {
             if translate::pod_is_gone(pod) {
                 continue;
             }
-            let (about, shown) = (object.reference().to_string(), pod.shown_addresses());
+            let (about, shown) = (object.reference().to_string(), pod.reported_addresses());
             let selections = list_selections(pod);
             let joined = selections.iter().map(|it| Some(it.network_id())).chain([None]);
             for network in joined.filter(|it| switched.contains(it) && !pod.spec.host_network) {
@@ -274,11 +276,11 @@ impl Plan {
 }
 
 /// `NAMESPACE/NAME`, as a Pod's network status has it.
-fn name_of(network: &Network) -> String {
+fn network_id(network: &Network) -> String {
     format!("{}/{}", network.metadata.namespace(), network.metadata.name)
 }
 
-fn plugin_of(network: &Network) -> Result<Value, IpamError> {
+fn read_main_plugin(network: &Network) -> Result<Value, IpamError> {
     let mut config = network.config().map_err(IpamError::Json)?;
     main_plugin(&mut config).map(Value::take).ok_or(IpamError::NoIpam)
 }
@@ -288,7 +290,7 @@ fn read_ipam(
     gateways: &[IpAddr],
     flat_file: Option<&Map<String, Value>>,
 ) -> Result<PreviousIpam, IpamError> {
-    let plugin = plugin_of(network)?;
+    let plugin = read_main_plugin(network)?;
     if plugin["ipam"]["type"] == IPAM_TYPE {
         return Err(IpamError::AlreadyImported);
     }
@@ -302,8 +304,9 @@ fn count_previous_ipams(network: &Network) -> usize {
 }
 
 /// Whether an earlier attempt has switched this network to the pools.
-fn names_only(network: &Network, pools: &[(Name, Subnet)]) -> bool {
-    plugin_of(network).unwrap_or_default()["ipam"]["pools"] == pools.iter().map(|(name, _)| &**name).collect::<Value>()
+fn is_already_switched(network: &Network, pools: &[(Name, Subnet)]) -> bool {
+    read_main_plugin(network).unwrap_or_default()["ipam"]["pools"]
+        == pools.iter().map(|(name, _)| &**name).collect::<Value>()
 }
 
 /// The Multus networks that a Pod asks for.
@@ -311,12 +314,15 @@ fn list_selections(pod: &Pod) -> Vec<Selection> {
     Selection::all(&pod.metadata.annotations, &pod.metadata.namespace()).unwrap_or_default()
 }
 
-fn named_pools(first: &Name, subnets: Vec<Subnet>) -> Vec<(Name, Subnet)> {
+fn assign_pool_names(first: &Name, subnets: Vec<Subnet>) -> Vec<(Name, Subnet)> {
     let name = |number| if number == 1 { first.clone() } else { format!("{first}-{number}").into() };
     (1..).map(name).zip(subnets).collect()
 }
 
-fn overlapping<'a, 'b>(pools: &'a [(Name, Subnet)], ranges: impl IntoIterator<Item = &'b Range>) -> Option<&'a Name> {
+fn find_overlapping_pool<'a, 'b>(
+    pools: &'a [(Name, Subnet)],
+    ranges: impl IntoIterator<Item = &'b Range>,
+) -> Option<&'a Name> {
     ranges.into_iter().find_map(|range| {
         let overlaps = |subnet: &Subnet| subnet.ranges.iter().any(|own| own.intersection(*range).is_some());
         pools.iter().find(|(_, subnet)| overlaps(subnet)).map(|(name, _)| name)
@@ -333,7 +339,7 @@ enum InvalidPool {
     Rejected(Rejection),
 }
 
-fn usable(pool: &Object) -> Result<Vec<Range>, InvalidPool> {
+fn usable_ranges(pool: &Object) -> Result<Vec<Range>, InvalidPool> {
     if let Some(problem) = translate::check_range_count(pool) {
         return Err(InvalidPool::Field(problem));
     }

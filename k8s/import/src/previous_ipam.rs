@@ -43,7 +43,7 @@ pub struct PreviousIpam {
     /// The settings for which `holdfast-ipam` would give a new Pod a different result.
     pub conflicts: Vec<String>,
     /// The keys that `holdfast-ipam` also supports.
-    kept: Map<String, Value>,
+    shared_keys: Map<String, Value>,
 }
 
 impl PreviousIpam {
@@ -79,7 +79,7 @@ impl PreviousIpam {
     /// Builds the `ipam` section for `holdfast-ipam` that replaces this one.
     pub fn build_section(&self, pools: &[&Name]) -> Value {
         let mut section = json!({"type": Ipam::TYPE, "pools": pools});
-        self.kept.iter().for_each(|(key, value)| section[key] = value.clone());
+        self.shared_keys.iter().for_each(|(key, value)| section[key] = value.clone());
         section
     }
 
@@ -104,7 +104,7 @@ impl PreviousIpam {
         self.network_name = section.take("network_name");
         let mut dns = Section::new(section.field_path("dns"), section.take("dns"))?;
         let settings = dns.take_object(&["nameservers", "domain", "search", "options"]);
-        self.kept.extend((!settings.is_empty()).then(|| ("dns".to_owned(), settings.into())));
+        self.shared_keys.extend((!settings.is_empty()).then(|| ("dns".to_owned(), settings.into())));
         self.reject_unread(dns);
 
         let mut subnets = Vec::from_iter(take_whereabouts_range(section)?);
@@ -126,7 +126,7 @@ impl PreviousIpam {
                 .push("the runtime adds ranges by the capability ipRanges: write them into ipam.ranges".into());
         }
         section.take_object(&["name", "dataDir"]);
-        self.kept.extend(section.take_object(&["resolvConf"]));
+        self.shared_keys.extend(section.take_object(&["resolvConf"]));
         let mut sets = Vec::from_iter(take_host_local_range(section)?.map(|it| vec![it]));
         for (at, set) in section.take_list("ranges")?.into_iter().enumerate() {
             let Value::Array(items) = set else { return Err(section.reject("ranges", set, "lists of ranges")) };
@@ -166,7 +166,7 @@ impl PreviousIpam {
             routes.push(Value::Object(route.take_object(&ROUTE_KEYS)));
             self.reject_unread(route);
         }
-        self.kept.extend((!routes.is_empty()).then(|| ("routes".to_owned(), routes.into())));
+        self.shared_keys.extend((!routes.is_empty()).then(|| ("routes".to_owned(), routes.into())));
         Ok(())
     }
 

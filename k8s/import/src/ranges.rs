@@ -68,7 +68,7 @@ pub fn take_whereabouts_range(section: &mut Section) -> Result<Option<Subnet>, I
 
 /// Takes `subnet` and the keys that go with it. Without a `subnet`, host-local ignores those, so they stay unread.
 pub fn take_host_local_range(section: &mut Section) -> Result<Option<Subnet>, InvalidField> {
-    let parse = |text: &str| text.parse().ok().filter(|it: &IpNet| *it == it.trunc()).and_then(with_hosts);
+    let parse = |text: &str| text.parse().ok().filter(|it: &IpNet| *it == it.trunc()).and_then(with_host_local_range);
     let allowed = "a CIDR without host bits that has at least one host address";
     let Some((network, hosts)) = section.take_parsed("subnet", allowed, parse)? else { return Ok(None) };
     let mut take_bound = |key, default| {
@@ -91,7 +91,7 @@ fn parse_range(text: &str) -> Option<(IpNet, Option<IpAddr>)> {
 }
 
 /// host-local allocates all but a subnet's first address, and its last one in IPv4.
-fn with_hosts(network: IpNet) -> Option<(IpNet, Range)> {
+fn with_host_local_range(network: IpNet) -> Option<(IpNet, Range)> {
     let hosts = list_whereabouts_hosts(network)?;
     Some((network, if network.addr().is_ipv4() { hosts } else { Range::new(hosts.first(), network.broadcast())? }))
 }

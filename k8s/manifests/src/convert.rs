@@ -1,7 +1,7 @@
 //! The conversions that an API server applies before validation: null labels and annotations, and v1alpha2 IPPools.
 
-use holdfast_k8s_objects::problem::{FieldProblem, shown};
-use holdfast_k8s_objects::{Kind, reference_as};
+use holdfast_k8s_objects::problem::{FieldProblem, to_truncated_json};
+use holdfast_k8s_objects::{Kind, reference_with_kind};
 use serde_json::{Map, Value};
 
 /// The older version of IPPools, which Antrea still serves.
@@ -18,10 +18,15 @@ pub(super) fn fill_empty_labels(object: &mut Value) {
 }
 
 /// Converts an IPPool from v1alpha2, in which each range has its own subnet, to v1beta1, in which they share one.
-pub(super) fn ip_pool(pool: &mut Value) -> Result<(), FieldProblem> {
-    let object = reference_as(Kind::IpPool, pool);
+pub(super) fn upgrade_ip_pool(pool: &mut Value) -> Result<(), FieldProblem> {
+    let object = reference_with_kind(Kind::IpPool, pool);
     let problem = |field: String, value: &Value, allowed: &str| {
-        Err(FieldProblem { object: object.clone(), field, value: shown(value), allowed: allowed.to_owned() })
+        Err(FieldProblem {
+            object: object.clone(),
+            field,
+            value: to_truncated_json(value),
+            allowed: allowed.to_owned(),
+        })
     };
     let Some(Value::Object(spec)) = pool.get_mut("spec") else { return Ok(()) };
     if let Some(subnet) = spec.get("subnetInfo") {

@@ -13,7 +13,7 @@ pub(super) struct Document {
 }
 
 impl Document {
-    pub(super) fn duplicate(key: &str) -> String {
+    pub(super) fn duplicate_key_message(key: &str) -> String {
         format!("duplicate key {:?}", &key[..key.floor_char_boundary(200)])
     }
 }

@@ -5,7 +5,7 @@
 
 use serde::de::IgnoredAny;
 
-use super::budget::{Budget, Unread};
+use super::budget::{Budget, ParseError};
 use super::document::Document;
 use super::json;
 use super::yaml::Yaml;
@@ -37,11 +37,11 @@ impl<'a> Documents<'a> {
     }
 
     /// Parses the next non-empty document. Must not be called after an error.
-    pub(super) fn read(&mut self, budget: &mut Budget) -> Result<Option<Document>, Unread> {
+    pub(super) fn next_document(&mut self, budget: &mut Budget) -> Result<Option<Document>, ParseError> {
         if let Some(yaml) = &mut self.yaml {
-            return yaml.document(budget).map_err(|unread| match (unread, &self.not_json) {
-                (Unread::Invalid(_), Some(why)) => Unread::Invalid(why.clone()),
-                (unread, _) => unread,
+            return yaml.next_document(budget).map_err(|error| match (error, &self.not_json) {
+                (ParseError::Invalid(_), Some(why)) => ParseError::Invalid(why.clone()),
+                (error, _) => error,
             });
         }
         // This finds the end of the value, and allocates nothing.
@@ -50,14 +50,14 @@ impl<'a> Documents<'a> {
             Some(Ok(IgnoredAny)) => {
                 let start = std::mem::replace(&mut self.end, self.json.byte_offset());
                 self.values += 1;
-                json::document(&self.text[start..self.end], budget).map(Some)
+                json::parse_document(&self.text[start..self.end], budget).map(Some)
             }
-            Some(Err(error)) if self.values > 1 => Err(Unread::Invalid(error.to_string())),
+            Some(Err(error)) if self.values > 1 => Err(ParseError::Invalid(error.to_string())),
             Some(Err(error)) => {
                 let (read, rest) = self.text.split_at(self.end);
                 self.yaml = Some(Yaml::new(rest, read.matches('\n').count()));
                 self.not_json = self.is_named_json.then(|| error.to_string());
-                self.read(budget)
+                self.next_document(budget)
             }
         }
     }

@@ -5,8 +5,8 @@ const BOM: char = '\u{feff}';
 /// Decodes a file. The error is a remedy for the user.
 pub(super) fn decode(bytes: Vec<u8>) -> Result<String, &'static str> {
     let mut text = match bytes[..] {
-        [0xff, 0xfe, ..] => utf16(&bytes, u16::from_le_bytes),
-        [0xfe, 0xff, ..] => utf16(&bytes, u16::from_be_bytes),
+        [0xff, 0xfe, ..] => decode_utf16(&bytes, u16::from_le_bytes),
+        [0xfe, 0xff, ..] => decode_utf16(&bytes, u16::from_be_bytes),
         _ => String::from_utf8(bytes).unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned()),
     };
     if text.contains('\0') {
@@ -20,7 +20,7 @@ pub(super) fn decode(bytes: Vec<u8>) -> Result<String, &'static str> {
     Ok(text)
 }
 
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> String {
+fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> String {
     let (units, rest) = bytes.as_chunks();
     let characters = char::decode_utf16(units.iter().copied().map(unit)).map(Result::ok);
     characters.chain(rest.iter().map(|_| None)).map(|it| it.unwrap_or(char::REPLACEMENT_CHARACTER)).collect()

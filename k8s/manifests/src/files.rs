@@ -44,7 +44,7 @@ impl Input {
 }
 
 /// Returns the inputs that these paths name, in order, and the errors for the rest.
-pub(super) fn find(paths: &[PathBuf]) -> (Vec<Input>, Vec<Problem>) {
+pub(super) fn expand_paths(paths: &[PathBuf]) -> (Vec<Input>, Vec<Problem>) {
     let mut found = Vec::new();
     let mut problems = Vec::new();
     for path in paths {
@@ -52,7 +52,7 @@ pub(super) fn find(paths: &[PathBuf]) -> (Vec<Input>, Vec<Problem>) {
             found.push(Input::Stdin);
         } else {
             match fs::metadata(path) {
-                Ok(metadata) if metadata.is_dir() => directory(path, 0, &mut found, &mut problems),
+                Ok(metadata) if metadata.is_dir() => walk_directory(path, 0, &mut found, &mut problems),
                 Ok(_) => found.push(Input::File(path.clone())),
                 Err(error) => problems.push(Problem::Unreadable { path: path.clone(), error }),
             }
@@ -61,7 +61,7 @@ pub(super) fn find(paths: &[PathBuf]) -> (Vec<Input>, Vec<Problem>) {
     (found, problems)
 }
 
-fn directory(path: &Path, depth: usize, found: &mut Vec<Input>, problems: &mut Vec<Problem>) {
+fn walk_directory(path: &Path, depth: usize, found: &mut Vec<Input>, problems: &mut Vec<Problem>) {
     let path = path.to_owned();
     if depth == DEPTH_MAX {
         return problems.push(Problem::TooMany { path, what: "nested directories", limit: DEPTH_MAX });
@@ -83,7 +83,7 @@ fn directory(path: &Path, depth: usize, found: &mut Vec<Input>, problems: &mut V
         let path = entry.path();
         let wanted = path.extension().is_some_and(|extension| EXTENSIONS.iter().any(|known| extension == *known));
         match fs::metadata(&path) {
-            Ok(metadata) if metadata.is_dir() => directory(&path, depth + 1, found, problems),
+            Ok(metadata) if metadata.is_dir() => walk_directory(&path, depth + 1, found, problems),
             Ok(_) if wanted && found.len() == FILES_MAX => {
                 return problems.push(Problem::TooMany { path, what: "files", limit: FILES_MAX });
             }

@@ -5,17 +5,17 @@ use std::fmt;
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
-use super::budget::{Budget, Unread};
+use super::budget::{Budget, ParseError};
 use super::document::Document;
 use super::scalar;
 
 /// Parses a text that holds one JSON value. `serde_json` limits its depth.
-pub(super) fn document(text: &str, budget: &mut Budget) -> Result<Document, Unread> {
+pub(super) fn parse_document(text: &str, budget: &mut Budget) -> Result<Document, ParseError> {
     let mut builder = Builder { budget, duplicates: Vec::new() };
     match (&mut builder).deserialize(&mut serde_json::Deserializer::from_str(text)) {
         Ok(value) => Ok(Document { value, line: 0, duplicates: builder.duplicates }),
-        Err(_) if builder.budget.is_spent() => Err(Unread::Spent),
-        Err(error) => Err(Unread::Invalid(error.to_string())),
+        Err(_) if builder.budget.is_exhausted() => Err(ParseError::OverBudget),
+        Err(error) => Err(ParseError::Invalid(error.to_string())),
     }
 }
 
@@ -24,15 +24,15 @@ struct Builder<'a> {
     duplicates: Vec<String>,
 }
 
-fn paid<E: Error>(payment: Result<(), Unread>) -> Result<(), E> {
-    payment.map_err(|_| E::custom("the budget is spent"))
+fn to_serde_error<E: Error>(result: Result<(), ParseError>) -> Result<(), E> {
+    result.map_err(|_| E::custom("the budget is spent"))
 }
 
 impl<'de> DeserializeSeed<'de> for &mut Builder<'_> {
     type Value = Value;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
-        paid(self.budget.value(0))?;
+        to_serde_error(self.budget.charge_value(0))?;
         deserializer.deserialize_any(self)
     }
 }
@@ -61,11 +61,11 @@ impl<'de> Visitor<'de> for &mut Builder<'_> {
     }
 
     fn visit_f64<E: Error>(self, value: f64) -> Result<Value, E> {
-        Ok(scalar::float(value))
+        Ok(scalar::normalize_float(value))
     }
 
     fn visit_str<E: Error>(self, value: &str) -> Result<Value, E> {
-        paid(self.budget.spend(value.len())).map(|()| value.into())
+        to_serde_error(self.budget.charge(value.len())).map(|()| value.into())
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
@@ -80,11 +80,11 @@ impl<'de> Visitor<'de> for &mut Builder<'_> {
     fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
         let mut fields = Map::new();
         while let Some(key) = entries.next_key::<String>()? {
-            paid(self.budget.value(key.len()))?;
+            to_serde_error(self.budget.charge_value(key.len()))?;
             if fields.is_empty() {
-                paid(self.budget.map())?;
+                to_serde_error(self.budget.charge_map())?;
             } else if fields.contains_key(&key) {
-                self.duplicates.push(Document::duplicate(&key));
+                self.duplicates.push(Document::duplicate_key_message(&key));
             }
             fields.insert(key, entries.next_value_seed(&mut *self)?);
         }

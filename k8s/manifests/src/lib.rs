@@ -32,13 +32,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use holdfast_k8s_objects::crds::bgp_policy;
-use holdfast_k8s_objects::problem::{FieldProblem, Place, Problem, shown};
-use holdfast_k8s_objects::{Kind, Object, ObjectRef, reference_of};
+use holdfast_k8s_objects::problem::{FieldProblem, Place, Problem, to_truncated_json};
+use holdfast_k8s_objects::{Kind, Object, ObjectRef, reference_from_json};
 use holdfast_k8s_translate as translate;
 use holdfast_statemachine::Name;
 use serde_json::{Map, Value};
 
-use budget::{Budget, Unread};
+use budget::{Budget, ParseError};
 use document::Document;
 use documents::Documents;
 use schemas::Schemas;
@@ -86,12 +86,12 @@ impl Manifests {
 
 /// Reads all paths, in order. `stdin` is read where a path is `-`.
 pub fn read(paths: &[PathBuf], stdin: &mut dyn Read, strictness: Strictness) -> Result<Manifests, Vec<Problem>> {
-    let (files, problems) = files::find(paths);
+    let (files, problems) = files::expand_paths(paths);
     let mut reader = Reader { strictness, problems, ..Reader::default() };
     let mut left = FILE_MAX;
     for file in files {
         match file.load(stdin, &mut left) {
-            Ok(bytes) => reader.file(&file.name(), bytes),
+            Ok(bytes) => reader.read_file(&file.name(), bytes),
             Err(problem) => reader.reject(problem),
         }
         if reader.has_stopped {
@@ -104,7 +104,7 @@ pub fn read(paths: &[PathBuf], stdin: &mut dyn Read, strictness: Strictness) -> 
 /// Parses one text strictly, as if it were a file of this name.
 pub fn read_text(name: &str, text: &str) -> Result<Manifests, Vec<Problem>> {
     let mut reader = Reader::default();
-    reader.file(&name.into(), text.into());
+    reader.read_file(&name.into(), text.into());
     reader.finish()
 }
 
@@ -121,7 +121,7 @@ struct Reader {
 }
 
 impl Reader {
-    fn file(&mut self, file: &Arc<str>, bytes: Vec<u8>) {
+    fn read_file(&mut self, file: &Arc<str>, bytes: Vec<u8>) {
         let path = Path::new(&**file);
         let unreadable = |why: String| Problem::Unreadable { path: path.to_owned(), error: std::io::Error::other(why) };
         let size = bytes.len();
@@ -130,96 +130,99 @@ impl Reader {
             Err(why) => return self.reject(unreadable(why.to_owned())),
         };
         // Decoding can triple a text, and the parser copies a scalar before we see its length.
-        drop(self.budget.spend(4 * text.len().saturating_sub(size)));
+        drop(self.budget.charge(4 * text.len().saturating_sub(size)));
         let earlier = self.problems.len();
-        self.text(file, &text);
+        self.read_documents(file, &text);
         if self.problems.len() > earlier
-            && let Some(command) = tools::template_renderer(path, &text)
+            && let Some(command) = tools::template_render_command(path, &text)
         {
             self.problems.truncate(earlier);
             self.problems.push(unreadable(format!("it is a Helm template: run `{command}`")));
         }
     }
 
-    fn text(&mut self, file: &Arc<str>, text: &str) {
+    fn read_documents(&mut self, file: &Arc<str>, text: &str) {
         let path = Path::new(&**file);
-        let renderer = tools::renderer(path);
+        let renderer = tools::render_command(path);
         let mut documents = Documents::new(text, path.extension().is_some_and(|extension| extension == "json"));
         for document in 1.. {
             let place = |line| Place { file: file.clone(), document, line, item: String::new() };
-            match documents.read(&mut self.budget) {
-                Ok(None) => return self.stop_if_spent(&place(documents.line())),
-                Ok(Some(read)) => self.document(&place(read.line), read, renderer.as_deref()),
-                Err(Unread::Spent) => {}
-                Err(Unread::Invalid(message)) => {
+            match documents.next_document(&mut self.budget) {
+                Ok(None) => return self.stop_if_over_budget(&place(documents.line())),
+                Ok(Some(read)) => self.read_document(&place(read.line), read, renderer.as_deref()),
+                Err(ParseError::OverBudget) => {}
+                Err(ParseError::Invalid(message)) => {
                     return self.reject(Problem::Syntax { place: place(documents.line()), message });
                 }
             }
             self.budget.end_document();
-            self.stop_if_spent(&place(documents.line()));
+            self.stop_if_over_budget(&place(documents.line()));
             if self.has_stopped {
                 return;
             }
         }
     }
 
-    fn document(&mut self, place: &Place, document: Document, renderer: Option<&str>) {
+    fn read_document(&mut self, place: &Place, document: Document, renderer: Option<&str>) {
         let Document { value, duplicates, .. } = document;
         // An object is read whatever the name of its file: `--prune` would delete it otherwise.
-        if let Some(command) = renderer.filter(|_| value["kind"] == "Kustomization" || !is_object(&value)) {
-            return self.note(format!("{place} skipped: not a manifest; for what it describes, run `{command}`"));
+        if let Some(command) = renderer.filter(|_| value["kind"] == "Kustomization" || !has_type_meta(&value)) {
+            return self.add_note(format!("{place} skipped: not a manifest; for what it describes, run `{command}`"));
         }
-        let object = reference_of(&value);
+        let object = reference_from_json(&value);
         let problem = |duplicate| Problem::Syntax { place: place.clone(), message: format!("{object}: {duplicate}") };
-        self.misfits(duplicates.into_iter().map(problem));
-        self.value(place.clone(), value, None);
+        self.report_schema_violations(duplicates.into_iter().map(problem));
+        self.read_object_or_list(place.clone(), value, None);
     }
 
     /// `inherited` is the `apiVersion` and `kind` that a typed list implies for items that omit them.
-    fn value(&mut self, place: Place, value: Value, inherited: Option<&(String, String)>) {
-        if self.has_stopped || self.budget.is_spent() {
+    fn read_object_or_list(&mut self, place: Place, value: Value, inherited: Option<&(String, String)>) {
+        if self.has_stopped || self.budget.is_exhausted() {
             return;
         }
         let Value::Object(mut fields) = value else {
-            let message = format!("{} is not an object with apiVersion, kind and metadata", shown(&value));
+            let message = format!("{} is not an object with apiVersion, kind and metadata", to_truncated_json(&value));
             return self.reject(Problem::Syntax { place, message });
         };
         if let Some((api_version, kind)) = inherited {
-            drop(self.budget.spend(api_version.len() + kind.len()));
+            drop(self.budget.charge(api_version.len() + kind.len()));
             fields.entry("apiVersion").or_insert_with(|| api_version.as_str().into());
             fields.entry("kind").or_insert_with(|| kind.as_str().into());
         }
         let mut value = Value::Object(fields);
-        let (Some(api_version), Some(kind)) =
-            (self.text_field(&place, &value, "apiVersion"), self.text_field(&place, &value, "kind"))
-        else {
+        let (Some(api_version), Some(kind)) = (
+            self.require_string_field(&place, &value, "apiVersion"),
+            self.require_string_field(&place, &value, "kind"),
+        ) else {
             return;
         };
         if let Some(item) = kind.strip_suffix("List")
-            && let Some(items) = value.as_object_mut().and_then(|fields| list_items(fields, item))
+            && let Some(items) = value.as_object_mut().and_then(|fields| take_list_items(fields, item))
         {
             let of = (!item.is_empty()).then(|| (api_version, item.to_owned()));
             for (i, value) in items.into_iter().enumerate() {
                 let dot = if place.item.is_empty() { "" } else { "." };
                 let item = format!("{}{dot}items[{i}]", place.item);
-                self.value(Place { item, ..place.clone() }, value, of.as_ref());
+                self.read_object_or_list(Place { item, ..place.clone() }, value, of.as_ref());
             }
             return;
         }
         convert::fill_empty_labels(&mut value);
         match Kind::find(&api_version, &kind) {
-            Some(kind) => self.object(place, kind, &value),
-            None if api_version == convert::V1ALPHA2 && kind == Kind::IpPool.name() => self.former_pool(place, value),
-            None => self.other_kind(place, &api_version, &kind, &value),
+            Some(kind) => self.read_object(place, kind, &value),
+            None if api_version == convert::V1ALPHA2 && kind == Kind::IpPool.name() => {
+                self.read_v1alpha2_pool(place, value)
+            }
+            None => self.handle_unsupported_kind(place, &api_version, &kind, &value),
         }
     }
 
-    fn former_pool(&mut self, place: Place, mut value: Value) {
-        if let Err(problem) = convert::ip_pool(&mut value) {
-            return self.refuse(place, problem);
+    fn read_v1alpha2_pool(&mut self, place: Place, mut value: Value) {
+        if let Err(problem) = convert::upgrade_ip_pool(&mut value) {
+            return self.reject_field(place, problem);
         }
         let earlier = self.problems.len();
-        self.object(place, Kind::IpPool, &value);
+        self.read_object(place, Kind::IpPool, &value);
         for problem in &mut self.problems[earlier..] {
             if let Problem::Field { problem, .. } = problem {
                 // In v1alpha2, these fields are in the range.
@@ -228,58 +231,58 @@ impl Reader {
         }
     }
 
-    fn text_field(&mut self, place: &Place, value: &Value, field: &str) -> Option<String> {
+    fn require_string_field(&mut self, place: &Place, value: &Value, field: &str) -> Option<String> {
         let held = value.get(field).filter(|held| !held.is_null() && *held != "");
         if let Some(Value::String(text)) = held {
             return Some(text.clone());
         }
-        let object = reference_of(value);
+        let object = reference_from_json(value);
         let problem = match held {
             None => FieldProblem::missing(&object, field, "it is required"),
-            Some(_) => FieldProblem::mistyped(&object, field, held, "string"),
+            Some(_) => FieldProblem::wrong_type(&object, field, held, "string"),
         };
-        self.refuse(place.clone(), problem);
+        self.reject_field(place.clone(), problem);
         None
     }
 
     /// Skips an object of an unsupported kind, or rejects it if it looks like a misspelt supported one. This holds in
     /// lenient mode too: a skipped object is not declared, and so may be pruned.
-    fn other_kind(&mut self, place: Place, api_version: &str, kind: &str, value: &Value) {
-        let object = reference_of(value);
-        let Some(meant) = misspelt::meant(api_version, kind) else {
+    fn handle_unsupported_kind(&mut self, place: Place, api_version: &str, kind: &str, value: &Value) {
+        let object = reference_from_json(value);
+        let Some(suggestion) = misspelt::suggest_kind(api_version, kind) else {
             let why = if (api_version, kind) == (bgp_policy::API_VERSION, bgp_policy::KIND) {
                 "the ledger does not record BGPPolicies; apply it with kubectl"
             } else {
                 "unsupported kind"
             };
-            return self.note(format!("{place}: {object} ({api_version}) skipped: {why}"));
+            return self.add_note(format!("{place}: {object} ({api_version}) skipped: {why}"));
         };
-        if meant.kind == kind && meant.api_version.is_none() {
-            self.refuse(place, FieldProblem::mistyped(&object, "items", value.get("items"), "array"));
-        } else if meant.kind != kind {
-            let allowed = format!("unsupported kind; did you mean {}?", meant.kind);
-            self.refuse(place, FieldProblem::text(&object, "kind", kind, allowed));
-        } else if let Some(read) = meant.api_version {
-            let allowed = format!("{} is supported only in {read}", meant.kind);
-            self.refuse(place, FieldProblem::text(&object, "apiVersion", api_version, allowed));
+        if suggestion.kind == kind && suggestion.api_version.is_none() {
+            self.reject_field(place, FieldProblem::wrong_type(&object, "items", value.get("items"), "array"));
+        } else if suggestion.kind != kind {
+            let allowed = format!("unsupported kind; did you mean {}?", suggestion.kind);
+            self.reject_field(place, FieldProblem::invalid_text(&object, "kind", kind, allowed));
+        } else if let Some(read) = suggestion.api_version {
+            let allowed = format!("{} is supported only in {read}", suggestion.kind);
+            self.reject_field(place, FieldProblem::invalid_text(&object, "apiVersion", api_version, allowed));
         }
     }
 
-    fn object(&mut self, place: Place, kind: Kind, value: &Value) {
-        drop(self.budget.spend(budget::OBJECT));
-        let mut misfits = self.schemas.check(kind, value, &place);
+    fn read_object(&mut self, place: Place, kind: Kind, value: &Value) {
+        drop(self.budget.charge(budget::OBJECT_BYTES));
+        let mut violations = self.schemas.check(kind, value, &place);
         let object = Object::from_value(kind, value);
         if let Err(problem) = &object {
             // The schema may have found the same value: one message is enough.
-            misfits.retain(|it| !matches!(it, Problem::Field { problem: same, .. } if same.field == problem.field));
+            violations.retain(|it| !matches!(it, Problem::Field { problem: same, .. } if same.field == problem.field));
         }
-        self.misfits(misfits);
+        self.report_schema_violations(violations);
         let object = match object {
             Ok(object) => object,
-            Err(problem) => return self.refuse(place, problem),
+            Err(problem) => return self.reject_field(place, problem),
         };
         for problem in translate::check(&object) {
-            self.refuse(place.clone(), problem);
+            self.reject_field(place.clone(), problem);
         }
         let reference = object.reference();
         if let Some(first) = self.seen.get(&reference) {
@@ -291,34 +294,34 @@ impl Reader {
     }
 
     /// Rejects schema violations, or only notes them in lenient mode.
-    fn misfits(&mut self, misfits: impl IntoIterator<Item = Problem>) {
-        for misfit in misfits {
-            if self.has_stopped || self.budget.is_spent() {
+    fn report_schema_violations(&mut self, violations: impl IntoIterator<Item = Problem>) {
+        for violation in violations {
+            if self.has_stopped || self.budget.is_exhausted() {
                 return;
             }
             match self.strictness {
-                Strictness::Strict => self.reject(misfit),
-                Strictness::Lenient => self.note(format!("ignored: {misfit}")),
+                Strictness::Strict => self.reject(violation),
+                Strictness::Lenient => self.add_note(format!("ignored: {violation}")),
             }
         }
     }
 
-    fn note(&mut self, note: String) {
-        if self.budget.value(note.len()).is_ok() {
+    fn add_note(&mut self, note: String) {
+        if self.budget.charge_value(note.len()).is_ok() {
             self.manifests.notes.push(note);
         }
     }
 
-    fn refuse(&mut self, place: Place, problem: FieldProblem) {
+    fn reject_field(&mut self, place: Place, problem: FieldProblem) {
         self.reject(Problem::Field { place, problem: Box::new(problem) });
     }
 
     fn reject(&mut self, problem: Problem) {
-        if self.has_stopped || self.budget.is_spent() && !self.problems.is_empty() {
+        if self.has_stopped || self.budget.is_exhausted() && !self.problems.is_empty() {
             return;
         }
         // A message repeats its object's name, however long that is. It is copied twice more on its way to the user.
-        drop(self.budget.spend(3 * problem.to_string().len()));
+        drop(self.budget.charge(3 * problem.to_string().len()));
         self.has_stopped = matches!(problem, Problem::TooLarge { .. });
         self.problems.push(problem);
         if self.problems.len() >= PROBLEMS_MAX {
@@ -327,15 +330,15 @@ impl Reader {
         }
     }
 
-    fn stop_if_spent(&mut self, place: &Place) {
-        if self.budget.is_spent() && !self.has_stopped {
+    fn stop_if_over_budget(&mut self, place: &Place) {
+        if self.budget.is_exhausted() && !self.has_stopped {
             self.problems.push(Problem::OverBudget { place: place.clone(), limit: PARSED_MAX });
             self.has_stopped = true;
         }
     }
 
     /// The command of a Pod or a StatefulSet repeats the labels and the pools of its Namespace.
-    fn pay_for_namespaces(&mut self) {
+    fn charge_namespace_copies(&mut self) {
         let cost = |namespace: &Object| {
             let metadata = namespace.metadata();
             let labels = metadata.labels.iter().map(|(key, value)| 48 + key.len() + value.len());
@@ -346,23 +349,23 @@ impl Reader {
             self.manifests.objects().filter(|it| it.kind() == Kind::Namespace).map(cost).collect();
         let mut inside = self.manifests.objects.iter().filter(|placed| placed.object.kind().namespaced());
         let cost = |object: &Object| costs.get(&object.metadata().namespace()).copied().unwrap_or_default();
-        if let Some(last) = inside.find(|placed| self.budget.spend(cost(&placed.object)).is_err()) {
-            self.stop_if_spent(&last.place.clone());
+        if let Some(last) = inside.find(|placed| self.budget.charge(cost(&placed.object)).is_err()) {
+            self.stop_if_over_budget(&last.place.clone());
         }
     }
 
     fn finish(mut self) -> Result<Manifests, Vec<Problem>> {
-        self.pay_for_namespaces();
+        self.charge_namespace_copies();
         if self.problems.is_empty() { Ok(self.manifests) } else { Err(self.problems) }
     }
 }
 
-fn is_object(value: &Value) -> bool {
+fn has_type_meta(value: &Value) -> bool {
     value.get("apiVersion").is_some() && value.get("kind").is_some()
 }
 
 /// Takes the items of a list. `None` if this is an object whose kind merely ends in `List`.
-fn list_items(fields: &mut Map<String, Value>, item: &str) -> Option<Vec<Value>> {
+fn take_list_items(fields: &mut Map<String, Value>, item: &str) -> Option<Vec<Value>> {
     // A list may leave out its items, but not give them under another name: nobody would notice that they are missing.
     let is_known = |field: &String| ["apiVersion", "kind", "metadata", "items"].contains(&field.as_str());
     let is_list = item.is_empty() || Kind::ALL.iter().any(|kind| kind.name() == item);

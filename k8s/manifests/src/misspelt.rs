@@ -4,14 +4,14 @@
 //! `apply --prune` and `dev` would delete it.
 
 use holdfast_k8s_objects::Kind;
-use holdfast_k8s_objects::spelling::nearest;
+use holdfast_k8s_objects::spelling::closest_match;
 
 /// The API groups of the supported kinds. The core group has the empty name.
 const GROUPS: [&str; 4] = ["", "apps", "crd.antrea.io", "k8s.cni.cncf.io"];
 
 /// The suggested correction of an object's `apiVersion` and `kind`.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Meant {
+pub(super) struct KindSuggestion {
     /// The name of a supported kind, or of a list.
     pub kind: String,
     /// The supported API version of that kind. `None` for a list, which is accepted in any version.
@@ -22,22 +22,22 @@ pub(super) struct Meant {
 ///
 /// Other projects have kinds of the same names: Calico has an `IPPool`, `OpenKruise` a `StatefulSet`. So the group must
 /// be one of ours, too, or nearly. A group without a dot is Kubernetes' own, where nothing else has these names.
-pub(super) fn meant(api_version: &str, kind: &str) -> Option<Meant> {
+pub(super) fn suggest_kind(api_version: &str, kind: &str) -> Option<KindSuggestion> {
     let group = api_version.split_once('/').map_or("", |(group, _)| group);
     let names = Kind::ALL.map(Kind::name);
     let is_read = names.contains(&kind);
-    let is_our_group = nearest(group, GROUPS).is_some() || (is_read && !group.contains('.'));
+    let is_our_group = closest_match(group, GROUPS).is_some() || (is_read && !group.contains('.'));
     // `ExternalNodeList` is nearer to `ExternalIPPoolList` than their items are to each other.
     let has_other_items =
-        kind.strip_suffix("List").is_some_and(|item| !item.is_empty() && nearest(item, names).is_none());
+        kind.strip_suffix("List").is_some_and(|item| !item.is_empty() && closest_match(item, names).is_none());
     if !is_our_group || has_other_items {
         return None;
     }
     let lists = Kind::ALL.map(|read| format!("{}List", read.name()));
     let lists = lists.iter().map(String::as_str).chain(["List"]);
-    let name = nearest(kind, names.into_iter().chain(lists))?;
+    let name = closest_match(kind, names.into_iter().chain(lists))?;
     let read = Kind::ALL.into_iter().find(|read| read.name() == name);
-    Some(Meant { kind: name.to_owned(), api_version: read.map(Kind::api_version) })
+    Some(KindSuggestion { kind: name.to_owned(), api_version: read.map(Kind::api_version) })
 }
 
 #[cfg(test)]
@@ -69,7 +69,7 @@ mod tests {
             ("v1", "Podlist", "PodList"),
             ("v1", "PodsList", "PodList"),
         ] {
-            let found = meant(api_version, kind).map(|meant| meant.kind);
+            let found = suggest_kind(api_version, kind).map(|meant| meant.kind);
             assert_eq!(found.as_deref(), Some(expected), "{api_version} {kind}");
         }
     }
@@ -97,8 +97,8 @@ mod tests {
             ("apps.kruise.io/v1beta1", "StatefulSet"),
         ] {
             for kind in kinds.split_whitespace() {
-                assert_eq!(meant(api_version, kind), None, "{api_version} {kind}");
-                assert_eq!(meant(api_version, &format!("{kind}List")), None, "{api_version} {kind}List");
+                assert_eq!(suggest_kind(api_version, kind), None, "{api_version} {kind}");
+                assert_eq!(suggest_kind(api_version, &format!("{kind}List")), None, "{api_version} {kind}List");
             }
         }
     }

@@ -6,38 +6,38 @@
 use serde_json::Value;
 
 /// Resolves an unquoted scalar. `None` for infinity and NaN, which JSON does not have.
-pub(super) fn plain(text: &str) -> Option<Value> {
+pub(super) fn resolve_plain(text: &str) -> Option<Value> {
     Some(match text {
         "" | "~" | "null" | "Null" | "NULL" => Value::Null,
         "y" | "Y" | "yes" | "Yes" | "YES" | "true" | "True" | "TRUE" | "on" | "On" | "ON" => true.into(),
         "n" | "N" | "no" | "No" | "NO" | "false" | "False" | "FALSE" | "off" | "Off" | "OFF" => false.into(),
         ".nan" | ".NaN" | ".NAN" => return None,
-        _ if matches!(unsigned(text), ".inf" | ".Inf" | ".INF") => return None,
-        _ => number(text).unwrap_or_else(|| text.into()),
+        _ if matches!(strip_sign(text), ".inf" | ".Inf" | ".INF") => return None,
+        _ => parse_number(text).unwrap_or_else(|| text.into()),
     })
 }
 
 /// A number without a fraction is an integer, however it was written.
-pub(super) fn float(number: f64) -> Value {
+pub(super) fn normalize_float(number: f64) -> Value {
     let whole = (number.fract() == 0.0).then(|| format!("{number:.0}").parse::<i64>().ok()).flatten();
     whole.map_or_else(|| number.into(), Value::from)
 }
 
-fn unsigned(text: &str) -> &str {
+fn strip_sign(text: &str) -> &str {
     text.strip_prefix(['+', '-']).unwrap_or(text)
 }
 
-fn number(text: &str) -> Option<Value> {
+fn parse_number(text: &str) -> Option<Value> {
     if !text.starts_with(|first: char| first.is_ascii_digit() || matches!(first, '+' | '-' | '.')) {
         return None;
     }
     let text = text.replace('_', "");
     // Rust's own words for floats, `inf` and `nan`, are not finite.
-    integer(&text).or_else(|| text.parse().ok().filter(|number: &f64| number.is_finite()).map(float))
+    parse_integer(&text).or_else(|| text.parse().ok().filter(|number: &f64| number.is_finite()).map(normalize_float))
 }
 
-fn integer(text: &str) -> Option<Value> {
-    let digits = unsigned(text);
+fn parse_integer(text: &str) -> Option<Value> {
+    let digits = strip_sign(text);
     let (radix, digits) = match digits.as_bytes() {
         [b'0', b'x' | b'X', ..] => (16, &digits[2..]),
         [b'0', b'o' | b'O', ..] => (8, &digits[2..]),

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use holdfast_k8s_objects::problem::{FieldProblem, Place, Problem, push_field, push_index};
-use holdfast_k8s_objects::spelling::nearest;
-use holdfast_k8s_objects::{Kind, ObjectRef, crds, reference_as};
+use holdfast_k8s_objects::spelling::closest_match;
+use holdfast_k8s_objects::{Kind, ObjectRef, crds, reference_with_kind};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{Namespace, Node, Pod};
 use k8s_openapi::schemars::{JsonSchema, SchemaGenerator};
@@ -23,15 +23,15 @@ impl Schemas {
     /// Reports every unknown field and every value of the wrong type. Missing fields are not reported here: `objects`
     /// checks the required ones.
     pub(super) fn check(&mut self, kind: Kind, object: &Value, place: &Place) -> Vec<Problem> {
-        let schema = self.0.entry(kind).or_insert_with(|| schema(kind));
-        let reference = reference_as(kind, object);
+        let schema = self.0.entry(kind).or_insert_with(|| build_schema(kind));
+        let reference = reference_with_kind(kind, object);
         let mut check = Check { schema, object: &reference, place, path: String::new(), problems: Vec::new() };
-        check.value(object, schema);
+        check.check_value(object, schema);
         check.problems
     }
 }
 
-fn schema(kind: Kind) -> Value {
+fn build_schema(kind: Kind) -> Value {
     match kind {
         Kind::Namespace => schema_of::<Namespace>(),
         Kind::Node => schema_of::<Node>(),
@@ -46,7 +46,7 @@ fn schema(kind: Kind) -> Value {
         Kind::IpPool | Kind::ExternalIpPool | Kind::Egress => {
             // A CRD leaves `apiVersion`, `kind` and `metadata` to the API server: they are the same for every kind.
             let mut schema = schema_of::<Namespace>();
-            let own = crds::schema(kind);
+            let own = crds::openapi_schema(kind);
             for part in ["spec", "status"] {
                 schema["properties"][part] = own["properties"][part].clone();
             }
@@ -72,7 +72,7 @@ struct Check<'a> {
 }
 
 impl<'a> Check<'a> {
-    fn value(&mut self, value: &Value, schema: &'a Value) {
+    fn check_value(&mut self, value: &Value, schema: &'a Value) {
         let schema = match schema["$ref"].as_str() {
             Some(reference) => self.schema.pointer(reference.trim_start_matches('#')).unwrap_or(&Value::Null),
             None => schema,
@@ -83,10 +83,10 @@ impl<'a> Check<'a> {
             return;
         }
         match (schema["type"].as_str(), value) {
-            (Some("object"), Value::Object(fields)) => self.fields(fields, schema),
+            (Some("object"), Value::Object(fields)) => self.check_fields(fields, schema),
             (Some("array"), Value::Array(items)) => {
                 for (index, item) in items.iter().enumerate() {
-                    self.below(|path| push_index(path, index), item, &schema["items"]);
+                    self.check_child(|path| push_index(path, index), item, &schema["items"]);
                 }
             }
             (Some("string"), Value::String(_))
@@ -96,21 +96,21 @@ impl<'a> Check<'a> {
             (None, _) if schema["x-kubernetes-int-or-string"] != true => {}
             (expected, _) => {
                 let expected = expected.unwrap_or("a string or a number");
-                let problem = FieldProblem::mistyped(self.object, self.path.as_str(), Some(value), expected);
+                let problem = FieldProblem::wrong_type(self.object, self.path.as_str(), Some(value), expected);
                 self.problems.push(Problem::Field { place: self.place.clone(), problem: Box::new(problem) });
             }
         }
     }
 
-    fn fields(&mut self, fields: &Map<String, Value>, schema: &'a Value) {
+    fn check_fields(&mut self, fields: &Map<String, Value>, schema: &'a Value) {
         let known = schema["properties"].as_object();
         for (name, value) in fields {
             match (known.and_then(|known| known.get(name)), schema.get("additionalProperties")) {
-                (Some(field), _) | (None, Some(field)) => self.below(|path| push_field(path, name), value, field),
+                (Some(field), _) | (None, Some(field)) => self.check_child(|path| push_field(path, name), value, field),
                 (None, None) => {
                     // An object without properties holds anything, as `fieldsV1` does.
                     if let Some(known) = known.filter(|_| self.problems.len() < PROBLEMS_MAX) {
-                        self.unknown(name, known.keys().map(String::as_str));
+                        self.report_unknown_field(name, known.keys().map(String::as_str));
                     }
                 }
             }
@@ -118,14 +118,14 @@ impl<'a> Check<'a> {
     }
 
     /// Checks a nested value. `step` appends its segment to the path.
-    fn below(&mut self, step: impl FnOnce(&mut String), value: &Value, schema: &'a Value) {
+    fn check_child(&mut self, step: impl FnOnce(&mut String), value: &Value, schema: &'a Value) {
         let length = self.path.len();
         step(&mut self.path);
-        self.value(value, schema);
+        self.check_value(value, schema);
         self.path.truncate(length);
     }
 
-    fn unknown(&mut self, name: &str, known: impl Iterator<Item = &'a str>) {
+    fn report_unknown_field(&mut self, name: &str, known: impl Iterator<Item = &'a str>) {
         let path_of = |name: &str| {
             let mut path = self.path.clone();
             push_field(&mut path, name);
@@ -135,7 +135,7 @@ impl<'a> Check<'a> {
             place: self.place.clone(),
             object: self.object.clone(),
             field: path_of(name),
-            nearest: nearest(name, known).map(path_of),
+            nearest: closest_match(name, known).map(path_of),
         };
         self.problems.push(problem);
     }

@@ -162,9 +162,9 @@ fn a_document_after_one_with_a_repeated_key_is_still_read() {
 /// Reads files of these names and texts with only `left` bytes of the budget remaining.
 fn within(left: usize, files: &[(&str, &str)]) -> Vec<String> {
     let mut reader = Reader::default();
-    reader.budget.spend(PARSED_MAX - left).expect("it is not spent");
+    reader.budget.charge(PARSED_MAX - left).expect("it is not spent");
     for (name, text) in files {
-        reader.file(&(*name).into(), (*text).into());
+        reader.read_file(&(*name).into(), (*text).into());
     }
     reader.finish().err().unwrap_or_default().iter().map(ToString::to_string).collect()
 }
@@ -200,10 +200,10 @@ fn reading_stops_after_many_errors() {
     assert_eq!(problems[PROBLEMS_MAX..], ["stopped after 100 errors"]);
 }
 
-fn values(bytes: impl Into<Vec<u8>>) -> Result<Vec<Value>, Unread> {
-    let text = encoding::decode(bytes.into()).map_err(|why| Unread::Invalid(why.to_owned()))?;
+fn values(bytes: impl Into<Vec<u8>>) -> Result<Vec<Value>, ParseError> {
+    let text = encoding::decode(bytes.into()).map_err(|why| ParseError::Invalid(why.to_owned()))?;
     let (mut documents, mut budget) = (Documents::new(&text, false), Budget::default());
-    std::iter::from_fn(|| documents.read(&mut budget).transpose()).map(|read| Ok(read?.value)).collect()
+    std::iter::from_fn(|| documents.next_document(&mut budget).transpose()).map(|read| Ok(read?.value)).collect()
 }
 
 /// The API server tier checks the same file with kubectl.
@@ -215,7 +215,7 @@ fn values_are_those_that_kubectl_reads() {
         assert_eq!(case["yaml"], expected);
     }
     for text in ["a: .inf", "a: .NaN", "~: a", "[]: a", "a: !!int x", "a: &a [*a]", "<<: 1", "a: &a 1\n---\nb: *a"] {
-        assert!(matches!(values(text), Err(Unread::Invalid(_))), "{text}");
+        assert!(matches!(values(text), Err(ParseError::Invalid(_))), "{text}");
     }
 }
 

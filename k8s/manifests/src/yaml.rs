@@ -8,7 +8,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Map, Value};
 use serde_saphyr::granit_parser::{Event, Marker, Options, Parser, ScalarStyle, StrInput, Tag};
 
-use super::budget::{Budget, NESTING_MAX, Unread};
+use super::budget::{Budget, NESTING_MAX, ParseError};
 use super::document::Document;
 use super::scalar;
 
@@ -37,15 +37,15 @@ impl<'a> Yaml<'a> {
     }
 
     /// Parses the next non-empty document. Must not be called after an error.
-    pub(super) fn document(&mut self, budget: &mut Budget) -> Result<Option<Document>, Unread> {
+    pub(super) fn next_document(&mut self, budget: &mut Budget) -> Result<Option<Document>, ParseError> {
         loop {
-            let event = match self.event()? {
+            let event = match self.next_event()? {
                 Event::StreamEnd => return Ok(None),
                 Event::StreamStart | Event::DocumentStart(..) | Event::DocumentEnd => continue,
                 event => event,
             };
             let line = self.line();
-            let value = self.node(event, 0, budget)?;
+            let value = self.parse_node(event, 0, budget)?;
             self.anchors.clear();
             if !value.is_null() {
                 return Ok(Some(Document { value, line, duplicates: std::mem::take(&mut self.duplicates) }));
@@ -53,7 +53,7 @@ impl<'a> Yaml<'a> {
         }
     }
 
-    fn event(&mut self) -> Result<Event<'a>, Unread> {
+    fn next_event(&mut self) -> Result<Event<'a>, ParseError> {
         match self.parser.next() {
             None => Ok(Event::StreamEnd),
             Some(Ok((event, span))) => {
@@ -62,110 +62,111 @@ impl<'a> Yaml<'a> {
             }
             Some(Err(error)) => {
                 self.at = *error.marker();
-                Err(self.invalid(&error.info()))
+                Err(self.syntax_error(&error.info()))
             }
         }
     }
 
-    fn located(&self, what: &str) -> String {
+    fn with_position(&self, what: &str) -> String {
         format!("{what} at line {} column {}", self.line(), self.at.col() + 1)
     }
 
-    fn invalid(&self, what: &str) -> Unread {
-        Unread::Invalid(self.located(what))
+    fn syntax_error(&self, what: &str) -> ParseError {
+        ParseError::Invalid(self.with_position(what))
     }
 
     /// Parses the value that begins with this event.
-    fn node(&mut self, event: Event<'a>, depth: usize, budget: &mut Budget) -> Result<Value, Unread> {
+    fn parse_node(&mut self, event: Event<'a>, depth: usize, budget: &mut Budget) -> Result<Value, ParseError> {
         if depth > NESTING_MAX {
-            return Err(self.invalid(&format!("nested deeper than {NESTING_MAX} levels")));
+            return Err(self.syntax_error(&format!("nested deeper than {NESTING_MAX} levels")));
         }
-        budget.value(event.scalar().map_or(0, |(text, _)| text.len()))?;
+        budget.charge_value(event.scalar().map_or(0, |(text, _)| text.len()))?;
         let anchor = event.anchor_id();
         let value = match event {
             Event::Scalar(text, style, _, tag) => {
-                typed(&text, style, tag.as_deref()).map_err(|what| self.invalid(what))?
+                resolve_scalar(&text, style, tag.as_deref()).map_err(|what| self.syntax_error(what))?
             }
-            Event::SequenceStart(..) => self.sequence(depth + 1, budget)?,
-            Event::MappingStart(..) => self.mapping(depth + 1, budget)?,
-            Event::Alias(id) => {
-                budget.copy(self.anchors.get(&id).ok_or_else(|| self.invalid("an anchor contains itself"))?, depth)?
-            }
-            _ => return Err(self.invalid("expected a value")),
+            Event::SequenceStart(..) => self.parse_sequence(depth + 1, budget)?,
+            Event::MappingStart(..) => self.parse_mapping(depth + 1, budget)?,
+            Event::Alias(id) => budget.clone_value(
+                self.anchors.get(&id).ok_or_else(|| self.syntax_error("an anchor contains itself"))?,
+                depth,
+            )?,
+            _ => return Err(self.syntax_error("expected a value")),
         };
         if let Some(id) = anchor {
-            self.anchors.insert(id, budget.copy(&value, 0)?);
+            self.anchors.insert(id, budget.clone_value(&value, 0)?);
         }
         Ok(value)
     }
 
-    fn sequence(&mut self, depth: usize, budget: &mut Budget) -> Result<Value, Unread> {
+    fn parse_sequence(&mut self, depth: usize, budget: &mut Budget) -> Result<Value, ParseError> {
         // Most lists have one item, and a `Vec` would make room for four.
         let mut items = Vec::with_capacity(1);
         loop {
-            match self.event()? {
+            match self.next_event()? {
                 Event::SequenceEnd => return Ok(items.into()),
-                event => items.push(self.node(event, depth, budget)?),
+                event => items.push(self.parse_node(event, depth, budget)?),
             }
         }
     }
 
-    fn mapping(&mut self, depth: usize, budget: &mut Budget) -> Result<Value, Unread> {
+    fn parse_mapping(&mut self, depth: usize, budget: &mut Budget) -> Result<Value, ParseError> {
         let mut fields = Map::new();
         // The keys that only a merge has set. Setting them again is no mistake.
         let mut merged = BTreeSet::new();
         loop {
-            let event = self.event()?;
+            let event = self.next_event()?;
             if event == Event::MappingEnd {
                 return Ok(fields.into());
             }
             if fields.is_empty() {
-                budget.map()?;
+                budget.charge_map()?;
             }
             if event.scalar() == Some(("<<", ScalarStyle::Plain)) {
                 // In kubectl, a merge also replaces the keys that stand before it.
-                for (key, value) in self.merge(depth, budget)? {
+                for (key, value) in self.parse_merge(depth, budget)? {
                     if fields.insert(key.clone(), value).is_none() {
                         merged.insert(key);
                     }
                 }
                 continue;
             }
-            let key = match self.node(event, depth, budget)? {
+            let key = match self.parse_node(event, depth, budget)? {
                 Value::String(key) => key,
                 key @ (Value::Bool(_) | Value::Number(_)) => key.to_string(),
-                _ => return Err(self.invalid("a key must be a string")),
+                _ => return Err(self.syntax_error("a key must be a string")),
             };
             if fields.contains_key(&key) && !merged.remove(&key) {
-                let duplicate = self.located(&Document::duplicate(&key));
-                budget.value(duplicate.len())?;
+                let duplicate = self.with_position(&Document::duplicate_key_message(&key));
+                budget.charge_value(duplicate.len())?;
                 self.duplicates.push(duplicate);
             }
-            let event = self.event()?;
-            fields.insert(key, self.node(event, depth, budget)?);
+            let event = self.next_event()?;
+            fields.insert(key, self.parse_node(event, depth, budget)?);
         }
     }
 
     /// The fields after `<<`, with those that take precedence last.
-    fn merge(&mut self, depth: usize, budget: &mut Budget) -> Result<Vec<(String, Value)>, Unread> {
-        let event = self.event()?;
-        let maps = match self.node(event, depth, budget)? {
+    fn parse_merge(&mut self, depth: usize, budget: &mut Budget) -> Result<Vec<(String, Value)>, ParseError> {
+        let event = self.next_event()?;
+        let maps = match self.parse_node(event, depth, budget)? {
             Value::Array(maps) => maps,
             map => vec![map],
         };
         let mut fields = Vec::new();
         for map in maps.into_iter().rev() {
-            let Value::Object(map) = map else { return Err(self.invalid("<< takes a map, or a list of maps")) };
+            let Value::Object(map) = map else { return Err(self.syntax_error("<< takes a map, or a list of maps")) };
             // For the copy of each key, and for its place in this list.
-            map.keys().try_for_each(|key| budget.value(key.len()))?;
+            map.keys().try_for_each(|key| budget.charge_value(key.len()))?;
             fields.extend(map);
         }
         Ok(fields)
     }
 }
 
-fn typed(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Result<Value, &'static str> {
-    let plain = || scalar::plain(text).ok_or("infinity and NaN are not allowed");
+fn resolve_scalar(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Result<Value, &'static str> {
+    let plain = || scalar::resolve_plain(text).ok_or("infinity and NaN are not allowed");
     let checked = |fits: fn(&Value) -> bool| Some(plain()?).filter(fits).ok_or("the value does not match its tag");
     let Some(tag) = tag else { return if style == ScalarStyle::Plain { plain() } else { Ok(text.into()) } };
     match tag.suffix_in_namespace("tag:yaml.org,2002:").as_deref() {

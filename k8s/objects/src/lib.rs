@@ -152,14 +152,14 @@ impl Object {
     /// Reads an object of a kind. The problem names the field by its path inside the object.
     pub fn from_value(kind: Kind, value: &Value) -> Result<Object, FieldProblem> {
         Ok(match kind {
-            Kind::Namespace => Object::Namespace(typed(kind, value)?),
-            Kind::IpPool => Object::IpPool(Box::new(typed(kind, value)?)),
-            Kind::ExternalIpPool => Object::ExternalIpPool(Box::new(typed(kind, value)?)),
-            Kind::Node => Object::Node(Box::new(typed(kind, value)?)),
-            Kind::Pod => Object::Pod(Box::new(typed(kind, value)?)),
-            Kind::StatefulSet => Object::StatefulSet(Box::new(typed(kind, value)?)),
-            Kind::Egress => Object::Egress(Box::new(typed(kind, value)?)),
-            Kind::Network => Object::Network(Box::new(typed(kind, value)?)),
+            Kind::Namespace => Object::Namespace(deserialize_as(kind, value)?),
+            Kind::IpPool => Object::IpPool(Box::new(deserialize_as(kind, value)?)),
+            Kind::ExternalIpPool => Object::ExternalIpPool(Box::new(deserialize_as(kind, value)?)),
+            Kind::Node => Object::Node(Box::new(deserialize_as(kind, value)?)),
+            Kind::Pod => Object::Pod(Box::new(deserialize_as(kind, value)?)),
+            Kind::StatefulSet => Object::StatefulSet(Box::new(deserialize_as(kind, value)?)),
+            Kind::Egress => Object::Egress(Box::new(deserialize_as(kind, value)?)),
+            Kind::Network => Object::Network(Box::new(deserialize_as(kind, value)?)),
         })
     }
 
@@ -204,7 +204,7 @@ impl Object {
 }
 
 /// The reference that an untyped object's `kind` and `metadata` give, for messages.
-pub fn reference_of(value: &Value) -> ObjectRef {
+pub fn reference_from_json(value: &Value) -> ObjectRef {
     let text = |pointer| value.pointer(pointer).and_then(Value::as_str).filter(|text| !text.is_empty());
     ObjectRef {
         kind: text("/kind").unwrap_or("object").into(),
@@ -214,19 +214,19 @@ pub fn reference_of(value: &Value) -> ObjectRef {
 }
 
 /// The reference of an untyped object whose kind is known.
-pub fn reference_as(kind: Kind, value: &Value) -> ObjectRef {
-    let ObjectRef { namespace, name, .. } = reference_of(value);
+pub fn reference_with_kind(kind: Kind, value: &Value) -> ObjectRef {
+    let ObjectRef { namespace, name, .. } = reference_from_json(value);
     let namespace = kind.namespaced().then(|| namespace.unwrap_or_else(|| "default".into()));
     ObjectRef { kind: kind.name().into(), namespace, name }
 }
 
-fn typed<T: DeserializeOwned>(kind: Kind, value: &Value) -> Result<T, FieldProblem> {
-    serde_path_to_error::deserialize(value).map_err(|error| misread(kind, value, &error))
+fn deserialize_as<T: DeserializeOwned>(kind: Kind, value: &Value) -> Result<T, FieldProblem> {
+    serde_path_to_error::deserialize(value).map_err(|error| to_field_problem(kind, value, &error))
 }
 
 /// Converts a serde error into the field's path, its value and the allowed values.
-fn misread(kind: Kind, value: &Value, error: &serde_path_to_error::Error<serde_json::Error>) -> FieldProblem {
-    let object = reference_as(kind, value);
+fn to_field_problem(kind: Kind, value: &Value, error: &serde_path_to_error::Error<serde_json::Error>) -> FieldProblem {
+    let object = reference_with_kind(kind, value);
     let mut path = String::new();
     let mut held = Some(value);
     for segment in error.path() {
@@ -248,7 +248,7 @@ fn misread(kind: Kind, value: &Value, error: &serde_path_to_error::Error<serde_j
         return FieldProblem::missing(&object, path, "it is required");
     }
     let expected = message.split_once(", expected ").map_or(message.as_str(), |(_, expected)| expected);
-    FieldProblem::mistyped(&object, path, held, expected)
+    FieldProblem::wrong_type(&object, path, held, expected)
 }
 
 #[cfg(test)]

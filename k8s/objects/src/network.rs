@@ -116,7 +116,7 @@ impl Selection {
         let mut all: Vec<Selection> = if text.contains(['[', '{', '"']) {
             serde_json::from_str(text)?
         } else {
-            text.split(',').filter(|_| !text.is_empty()).map(Selection::of_item).collect()
+            text.split(',').filter(|_| !text.is_empty()).map(Selection::parse_item).collect()
         };
         for (one, position) in all.iter_mut().zip(1..) {
             if one.name.is_empty() || one.name.contains(['/', '@']) || one.interface.contains(['/', '@']) {
@@ -133,7 +133,7 @@ impl Selection {
         Ok(all)
     }
 
-    fn of_item(item: &str) -> Selection {
+    fn parse_item(item: &str) -> Selection {
         let (namespace, rest) = item.split_once('/').unwrap_or(("", item));
         let (name, interface) = rest.split_once('@').unwrap_or((rest, ""));
         let [namespace, name, interface] = [namespace, name, interface].map(|part| Name::from(part.trim()));
@@ -154,7 +154,7 @@ impl Selection {
 
 /// An address in a Pod's status or network status.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ShownAddress {
+pub struct ReportedAddress {
     /// The address.
     pub address: IpAddr,
     /// The network, as `NAMESPACE/NAME`. `None` for the default network.
@@ -162,6 +162,10 @@ pub struct ShownAddress {
     /// The interface, if it is reported.
     pub interface: Option<Name>,
 }
+
+#[doc(hidden)]
+#[deprecated = "use `ReportedAddress`"]
+pub type ShownAddress = ReportedAddress;
 
 /// One item of [`NETWORK_STATUS`].
 #[derive(Default, Deserialize)]
@@ -175,20 +179,26 @@ struct NetworkStatus {
 
 impl Pod {
     /// The Pod's addresses in [`NETWORK_STATUS`] and `status.podIPs`, without duplicates. Empty with `hostNetwork`.
-    pub fn shown_addresses(&self) -> Vec<ShownAddress> {
+    pub fn reported_addresses(&self) -> Vec<ReportedAddress> {
         let text = self.metadata.annotations.get(NETWORK_STATUS);
         let mut statuses: Vec<NetworkStatus> = text.and_then(|it| serde_json::from_str(it).ok()).unwrap_or_default();
         let ips = Some(self.status.pod_ips.iter().map(|it| it.ip.clone()).collect());
         statuses.push(NetworkStatus { name: Name::default(), interface: Some("eth0".into()), ips, default: true });
-        let mut shown: Vec<ShownAddress> = Vec::new();
+        let mut shown: Vec<ReportedAddress> = Vec::new();
         for status in statuses.iter().filter(|_| !self.spec.host_network) {
             for address in status.ips.iter().flatten().filter_map(|ip| address::parse(ip).ok()) {
                 if shown.iter().all(|other| other.address != address) {
                     let network = (!status.default).then(|| status.name.clone());
-                    shown.push(ShownAddress { address, network, interface: status.interface.clone() });
+                    shown.push(ReportedAddress { address, network, interface: status.interface.clone() });
                 }
             }
         }
         shown
+    }
+
+    #[doc(hidden)]
+    #[deprecated = "use `reported_addresses`"]
+    pub fn shown_addresses(&self) -> Vec<ReportedAddress> {
+        self.reported_addresses()
     }
 }

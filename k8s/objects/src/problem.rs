@@ -63,9 +63,14 @@ impl FieldProblem {
     }
 
     /// Creates the error for an invalid string value.
-    pub fn text(object: &ObjectRef, field: impl Into<String>, value: &str, allowed: impl Into<String>) -> Self {
+    pub fn invalid_text(object: &ObjectRef, field: impl Into<String>, value: &str, allowed: impl Into<String>) -> Self {
         let value = Value::from(value);
-        FieldProblem { object: object.clone(), field: field.into(), value: shown(&value), allowed: allowed.into() }
+        FieldProblem {
+            object: object.clone(),
+            field: field.into(),
+            value: to_truncated_json(&value),
+            allowed: allowed.into(),
+        }
     }
 
     /// Creates the error for a missing field.
@@ -75,7 +80,7 @@ impl FieldProblem {
     }
 
     /// Creates the error for a value of the wrong type. `expected` is a type name of serde or JSON Schema.
-    pub fn mistyped(object: &ObjectRef, field: impl Into<String>, value: Option<&Value>, expected: &str) -> Self {
+    pub fn wrong_type(object: &ObjectRef, field: impl Into<String>, value: Option<&Value>, expected: &str) -> Self {
         let allowed = match expected {
             // YAML reads `no` as a boolean and `1.20` as a number where a string was intended.
             "string" | "a string" if matches!(value, Some(Value::Bool(_) | Value::Number(_))) => "a string, in quotes",
@@ -89,7 +94,7 @@ impl FieldProblem {
             other if other.starts_with("struct ") => "an object",
             other => other,
         };
-        let value = value.map_or_else(|| MISSING.to_owned(), shown);
+        let value = value.map_or_else(|| MISSING.to_owned(), to_truncated_json);
         FieldProblem { object: object.clone(), field: field.into(), value, allowed: allowed.to_owned() }
     }
 }
@@ -113,7 +118,7 @@ pub fn push_index(path: &mut String, index: usize) {
 }
 
 /// Formats a value as JSON, truncated to 200 characters.
-pub fn shown(value: &Value) -> String {
+pub fn to_truncated_json(value: &Value) -> String {
     const LONGEST: usize = 200;
     // The value may be huge, so writing ends when the buffer is full.
     let mut buffer = std::io::Cursor::new([0; 4 * LONGEST + 4]);

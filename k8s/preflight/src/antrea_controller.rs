@@ -23,14 +23,16 @@ pub const CONFIG: &str = "antrea-config";
 /// Antrea's Namespace, unless its controller reports another.
 pub const NAMESPACE: &str = "kube-system";
 /// The feature gates with which antrea-controller allocates from pools, or writes their status.
-pub const OF_CONTROLLER: [&str; 3] = ["AntreaIPAM", "Egress", "ServiceExternalIP"];
+pub const CONTROLLER_GATES: [&str; 3] = ["AntreaIPAM", "Egress", "ServiceExternalIP"];
 /// The feature gates with which Antrea's agents write pools or Egresses.
-pub const OF_AGENTS: [&str; 2] = ["AntreaIPAM", "Egress"];
+pub const AGENT_GATES: [&str; 2] = ["AntreaIPAM", "Egress"];
 
 /// antrea-controller, as reported in `AntreaControllerInfo`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AntreaController {
+    /// Its last heartbeat.
     pub heartbeat: Timestamp,
+    /// The Namespace of its Pod.
     pub namespace: String,
     pod: String,
 }
@@ -38,7 +40,9 @@ pub struct AntreaController {
 /// The parsed `antrea-config` ConfigMap.
 #[derive(Debug)]
 pub struct AntreaConfig {
+    /// The settings of antrea-controller.
     pub controller: Component,
+    /// The settings of antrea-agent.
     pub agents: Component,
     /// The last change of its data, in seconds since the Unix epoch.
     changed: Option<i64>,
@@ -58,13 +62,13 @@ pub struct Component {
 
 impl Component {
     /// Whether a feature is on. `None` if that depends on Antrea's release.
-    pub fn has(&self, feature: &str) -> Option<bool> {
+    pub fn is_gate_enabled(&self, feature: &str) -> Option<bool> {
         self.feature_gates.as_ref()?.get(feature).copied()
     }
 
     /// The given feature gates that are not explicitly disabled.
-    pub fn not_off(&self, features: &[&'static str]) -> Vec<&'static str> {
-        features.iter().copied().filter(|feature| self.has(feature) != Some(false)).collect()
+    pub fn filter_not_disabled(&self, features: &[&'static str]) -> Vec<&'static str> {
+        features.iter().copied().filter(|feature| self.is_gate_enabled(feature) != Some(false)).collect()
     }
 }
 
@@ -93,7 +97,7 @@ impl AntreaController {
         let infos = Api::<DynamicObject>::all_with(client.clone(), &resource);
         let name = "antrea-controller";
         match or_absent::<DynamicObject, _>(infos.get(name).await, &resource, name) {
-            Ok(info) => Ok(info.ok().and_then(|info| AntreaController::of(&info))),
+            Ok(info) => Ok(info.ok().and_then(|info| AntreaController::from_info(&info))),
             Err(error) => {
                 // Without Antrea the kind is not defined, which only API discovery can prove.
                 if is_served(client, &resource).await? { Err(error) } else { Ok(None) }
@@ -101,7 +105,7 @@ impl AntreaController {
         }
     }
 
-    fn of(info: &DynamicObject) -> Option<AntreaController> {
+    fn from_info(info: &DynamicObject) -> Option<AntreaController> {
         let conditions = info.data.get("controllerConditions")?.as_array()?;
         let times = conditions.iter().filter_map(|it| it.get("lastHeartbeatTime")?.as_str()?.parse().ok());
         let of_pod = |field: &str| Some(info.data.get("podRef")?.get(field)?.as_str()?.to_owned());
@@ -112,25 +116,26 @@ impl AntreaController {
         })
     }
 
-    pub fn is_at_work(&self) -> bool {
+    /// Whether its last heartbeat is recent.
+    pub fn is_running(&self) -> bool {
         Timestamp::now().duration_since(self.heartbeat) < HEARTBEAT_MAX
     }
 
     /// Why it may write pools or Egresses. `None` if it certainly writes none.
-    pub async fn may_write(&self, client: &Client) -> Result<Option<String>, kube::Error> {
+    pub async fn find_write_conflict(&self, client: &Client) -> Result<Option<String>, kube::Error> {
         let config = match AntreaConfig::read(client, &self.namespace).await? {
             Ok(config) => config,
             Err(why) => return Ok(Some(why.to_string())),
         };
-        let on = config.controller.not_off(&OF_CONTROLLER);
+        let on = config.controller.filter_not_disabled(&CONTROLLER_GATES);
         if !on.is_empty() {
             return Ok(Some(format!("its feature gates {} are not disabled", on.join(", "))));
         }
         if self.pod.is_empty() {
             return Ok(Some("it does not report its Pod name".to_owned()));
         }
-        Ok(match known::<Pod>(client, &self.namespace, &self.pod).await? {
-            Ok(pod) if config.is_known_to(&pod) => None,
+        Ok(match get_if_readable::<Pod>(client, &self.namespace, &self.pod).await? {
+            Ok(pod) if config.is_loaded_by(&pod) => None,
             Ok(_) => Some(format!("its Pod {} has not restarted since its configuration changed", self.pod)),
             Err(why) => Some(why.to_string()),
         })
@@ -139,13 +144,13 @@ impl AntreaController {
 
 impl AntreaConfig {
     /// Whether a Pod of Antrea runs with this configuration. It reads the configuration once, when it starts.
-    pub fn is_known_to(&self, pod: &Pod) -> bool {
+    pub fn is_loaded_by(&self, pod: &Pod) -> bool {
         pod.metadata.creation_timestamp.as_ref().map(|at| at.0.as_second()) >= self.changed
     }
 
     /// Reads Antrea's configuration. The inner error says why it is unavailable.
     pub async fn read(client: &Client, namespace: &str) -> Result<Result<AntreaConfig, ConfigError>, kube::Error> {
-        let config = match known::<ConfigMap>(client, namespace, CONFIG).await? {
+        let config = match get_if_readable::<ConfigMap>(client, namespace, CONFIG).await? {
             Ok(config) => config,
             Err(why) => return Ok(Err(why)),
         };
@@ -166,7 +171,7 @@ impl AntreaConfig {
 }
 
 /// GETs an object. The inner error says that it is missing, or that the API server refused the request.
-async fn known<K>(client: &Client, namespace: &str, name: &str) -> Result<Result<K, ConfigError>, kube::Error>
+async fn get_if_readable<K>(client: &Client, namespace: &str, name: &str) -> Result<Result<K, ConfigError>, kube::Error>
 where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + DeserializeOwned,
 {
@@ -222,7 +227,7 @@ mod tests {
         });
         let heartbeat = Timestamp::now();
         let controller = AntreaController { heartbeat, namespace: "antrea".to_owned(), pod: "one".to_owned() };
-        controller.may_write(&server.client()).await.expect("the API server answers")
+        controller.find_write_conflict(&server.client()).await.expect("the API server answers")
     }
 
     #[tokio::test]

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_k8s_client::{RequestError, answered};
+use holdfast_k8s_client::{RequestError, with_timeout};
 use k8s_openapi::api::apps::v1::DaemonSet;
 use k8s_openapi::api::core::v1::{ConfigMap, Container};
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind, ListParams};
@@ -37,18 +37,18 @@ pub async fn check(client: &Client, required: bool) -> Vec<Check> {
     }
     checks.dedup();
     if checks.is_empty() {
-        checks.push(Finding::fit(ABOUT, "no eBPF mode of Cilium or Calico bypasses netfilter").into());
+        checks.push(Finding::passed(ABOUT, "no eBPF mode of Cilium or Calico bypasses netfilter").into());
     }
     [checks, settings].concat()
 }
 
 /// A CNI may be installed in any Namespace.
-fn select_name(name: &str) -> ListParams {
+fn name_selector(name: &str) -> ListParams {
     ListParams::default().fields(&format!("metadata.name={name}"))
 }
 
 async fn find_daemon_set(client: &Client, name: &str) -> Result<Option<DaemonSet>, RequestError> {
-    let all = answered(Api::<DaemonSet>::all(client.clone()).list(&select_name(name))).await?;
+    let all = with_timeout(Api::<DaemonSet>::all(client.clone()).list(&name_selector(name))).await?;
     Ok(all.into_iter().find(|it| it.name_any() == name))
 }
 
@@ -56,7 +56,7 @@ fn list_containers(set: &DaemonSet) -> impl Iterator<Item = &Container> {
     set.spec.template.spec.iter().flat_map(|it| &it.containers)
 }
 
-fn read_variable<'a>(set: &'a DaemonSet, name: &str) -> Option<&'a str> {
+fn read_env_var<'a>(set: &'a DaemonSet, name: &str) -> Option<&'a str> {
     let mut variables = list_containers(set).flat_map(|it| it.env.iter().flatten());
     variables.find(|it| it.name.eq_ignore_ascii_case(name))?.value.as_deref()
 }
@@ -66,18 +66,18 @@ fn advise_exemption(cni: &str, cidrs: &BTreeSet<&str>) -> Option<Finding> {
     let found =
         format!("{cni} gives Pods IPs from its own pools, which must be exempt: --egress-except={}", cidrs.join(","));
     let todo = format!("pass Helm --set-string 'agent.options.HOLDFAST_EGRESS_EXCEPT={}'", cidrs.join("\\,"));
-    (!cidrs.is_empty()).then(|| Finding::unfit("Pod CIDRs", found, todo))
+    (!cidrs.is_empty()).then(|| Finding::failed("Pod CIDRs", found, todo))
 }
 
 async fn check_cilium(client: &Client) -> Result<Requirements, RequestError> {
-    let configs = answered(Api::<ConfigMap>::all(client.clone()).list(&select_name("cilium-config"))).await?;
+    let configs = with_timeout(Api::<ConfigMap>::all(client.clone()).list(&name_selector("cilium-config"))).await?;
     let bypass = configs.iter().find_map(|config| {
         let (modes, values): (Vec<_>, Vec<_>) = cilium_bypasses(config.data.as_ref()?).unzip();
         let (modes, namespace) = (modes.join(" and "), config.namespace().unwrap_or_default());
         let found =
             format!("Cilium would bypass the Egress gateway with {modes} (ConfigMap {namespace}/cilium-config)");
         let todo = format!("set {} in Cilium's chart, and restart its agents", values.join(" and "));
-        (!values.is_empty()).then(|| Finding::unfit(ABOUT, found, todo))
+        (!values.is_empty()).then(|| Finding::failed(ABOUT, found, todo))
     });
     let settings = configs.iter().filter_map(|it| it.data.as_ref()).flatten();
     let pools = settings.filter(|(key, _)| matches!(key.as_str(), "cluster-pool-ipv4-cidr" | "cluster-pool-ipv6-cidr"));
@@ -109,7 +109,7 @@ fn cilium_bypasses(config: &BTreeMap<String, String>) -> impl Iterator<Item = (&
 async fn list_calico_objects(client: &Client, kind: &str) -> Result<Vec<DynamicObject>, RequestError> {
     for (group, version) in [("crd.projectcalico.org", "v1"), ("projectcalico.org", "v3")] {
         let api = Api::all_with(client.clone(), &ApiResource::from_gvk(&GroupVersionKind::gvk(group, version, kind)));
-        let listed = answered(async {
+        let listed = with_timeout(async {
             match api.list(&ListParams::default()).await {
                 Err(kube::Error::Api(status)) if status.code == 404 => Ok(Vec::new()),
                 list => list.map(|list| list.items),
@@ -130,14 +130,14 @@ async fn check_calico(client: &Client) -> Result<Requirements, RequestError> {
         find_daemon_set(client, "calico-node"),
     )?;
     // The environment variable overrides the objects.
-    let ebpf = match node.as_ref().and_then(|it| read_variable(it, "FELIX_BPFENABLED")).map(str::to_lowercase) {
+    let ebpf = match node.as_ref().and_then(|it| read_env_var(it, "FELIX_BPFENABLED")).map(str::to_lowercase) {
         Some(value) => ["true", "1", "yes", "y", "t"].contains(&&*value).then(|| "FELIX_BPFENABLED".to_owned()),
         None => (configs.iter().find(|it| it.data["spec"]["bpfEnabled"] == true))
             .map(|it| format!("FelixConfiguration {}", it.name_any())),
     };
     let bypass = ebpf.map(|setting| {
         let found = format!("Calico would bypass the Egress gateway with its eBPF data plane ({setting})");
-        Finding::unfit(ABOUT, found, "switch Calico to its iptables or nftables data plane")
+        Finding::failed(ABOUT, found, "switch Calico to its iptables or nftables data plane")
     });
     // A disabled pool often only names an outside network that is reached without NAT.
     let enabled = pools.iter().map(|it| &it.data["spec"]).filter(|spec| spec["disabled"] != true);
@@ -149,7 +149,7 @@ async fn check_calico(client: &Client) -> Result<Requirements, RequestError> {
 /// Every other method may pick an egress IP, since Linux lists the newest IPv6 address first.
 fn check_autodetection(node: Option<&DaemonSet>) -> Option<Finding> {
     const METHOD: &str = "kubernetes-internal-ip";
-    let variable = |name: &str| read_variable(node?, name);
+    let variable = |name: &str| read_env_var(node?, name);
     let families = [("IP", "V4", "autodetect"), ("IP6", "V6", "none")].into_iter().filter(|(name, _, default)| {
         variable(name).unwrap_or(default) == "autodetect"
             && variable(&format!("{name}_AUTODETECTION_METHOD")) != Some(METHOD)
@@ -170,13 +170,13 @@ fn check_autodetection(node: Option<&DaemonSet>) -> Option<Finding> {
     };
     let found =
         format!("without the method {METHOD}, Calico may take an egress IP for a Node's own and cut off its Pods");
-    (!variables.is_empty()).then(|| Finding::unfit("Calico autodetection", found, todo))
+    (!variables.is_empty()).then(|| Finding::failed("Calico autodetection", found, todo))
 }
 
 async fn check_kube_router(client: &Client) -> Result<Requirements, RequestError> {
     let found = "kube-router routes Services with direct server return by the low 14 bits of the packet mark";
     let todo = "pass Helm --set-string agent.options.HOLDFAST_MARK_MASK=0x7f00000 (the agent's --mark-mask)";
-    let finding = find_daemon_set(client, "kube-router").await?.map(|_| Finding::unfit("packet marks", found, todo));
+    let finding = find_daemon_set(client, "kube-router").await?.map(|_| Finding::failed("packet marks", found, todo));
     Ok(Requirements { bypass: None, settings: Vec::from_iter(finding) })
 }
 

@@ -15,13 +15,25 @@ pub struct Finding {
 
 impl Finding {
     /// A check that passed.
-    pub fn fit(about: impl Into<String>, found: impl Into<String>) -> Finding {
+    pub fn passed(about: impl Into<String>, found: impl Into<String>) -> Finding {
         Finding { about: about.into(), found: found.into(), todo: None }
     }
 
+    #[doc(hidden)]
+    #[deprecated = "use `passed`"]
+    pub fn fit(about: impl Into<String>, found: impl Into<String>) -> Finding {
+        Self::passed(about, found)
+    }
+
     /// A check that failed, with its remedy.
-    pub fn unfit(about: impl Into<String>, found: impl Into<String>, todo: impl Into<String>) -> Finding {
+    pub fn failed(about: impl Into<String>, found: impl Into<String>, todo: impl Into<String>) -> Finding {
         Finding { about: about.into(), found: found.into(), todo: Some(todo.into()) }
+    }
+
+    #[doc(hidden)]
+    #[deprecated = "use `failed`"]
+    pub fn unfit(about: impl Into<String>, found: impl Into<String>, todo: impl Into<String>) -> Finding {
+        Self::failed(about, found, todo)
     }
 
     /// A check whose subject could not be read.
@@ -32,6 +44,6 @@ impl Finding {
         } else {
             "check that kubectl can read it with the same kubeconfig, and run preflight again"
         };
-        Finding::unfit(about, format!("cannot be read: {error}"), todo)
+        Finding::failed(about, format!("cannot be read: {error}"), todo)
     }
 }

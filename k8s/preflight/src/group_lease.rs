@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast_k8s_client::{answered, or_absent};
+use holdfast_k8s_client::{or_absent, with_timeout};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::{Api, Client, ResourceExt};
 use tokio::time::{Instant, sleep};
@@ -15,7 +15,7 @@ pub const NAMESPACE: &str = "kube-system";
 /// A Raft cluster is gone if it has not renewed the Lease for this long.
 pub const DURATION: Duration = Duration::from_secs(30);
 /// The annotation that says which replica renews the Lease.
-pub const REPLICA: &str = "holdfast.dev/replica";
+pub const REPLICA_ANNOTATION: &str = "holdfast.dev/replica";
 /// The interval between two reads of the Lease.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -38,10 +38,11 @@ impl std::fmt::Display for Holder {
 
 impl Holder {
     /// The Raft cluster that this Lease names. `None` if it was given up.
-    pub fn of(lease: &Lease) -> Option<Holder> {
+    pub fn from_lease(lease: &Lease) -> Option<Holder> {
         let spec = lease.spec.as_ref()?;
         let cluster = spec.holder_identity.clone().filter(|holder| !holder.is_empty())?;
-        let replica = lease.annotations().get(REPLICA).cloned().unwrap_or_else(|| "unknown replica".to_owned());
+        let replica =
+            lease.annotations().get(REPLICA_ANNOTATION).cloned().unwrap_or_else(|| "unknown replica".to_owned());
         let since = spec.acquire_time.as_ref().map_or_else(|| "?".to_owned(), |at| at.0.to_string());
         Some(Holder { cluster, replica, since })
     }
@@ -53,14 +54,14 @@ pub async fn serving(client: &Client, looking: impl FnOnce(&Holder)) -> Result<O
     let leases = Api::<Lease>::namespaced(client.clone(), NAMESPACE);
     let read = async || -> Result<Option<(Holder, Option<String>)>, kube::Error> {
         let found = or_absent::<Lease, _>(leases.get(NAME).await, &(), NAME)?;
-        Ok(found.ok().and_then(|lease| Some((Holder::of(&lease)?, lease.resource_version()))))
+        Ok(found.ok().and_then(|lease| Some((Holder::from_lease(&lease)?, lease.resource_version()))))
     };
-    let Some((holder, first)) = answered(read()).await.map_err(|error| error.to_string())? else { return Ok(None) };
+    let Some((holder, first)) = with_timeout(read()).await.map_err(|error| error.to_string())? else { return Ok(None) };
     looking(&holder);
     let seen = Instant::now();
     while seen.elapsed() < DURATION {
         sleep(POLL_INTERVAL).await;
-        match answered(read()).await.map_err(|error| error.to_string())? {
+        match with_timeout(read()).await.map_err(|error| error.to_string())? {
             None => return Ok(None),
             Some((holder, version)) if version != first => return Ok(Some(holder)),
             Some(_) => {}

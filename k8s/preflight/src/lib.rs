@@ -8,11 +8,11 @@
 //! | [`group_lease`] | finds the installation that holds the Lease |
 //! | [`antrea_controller`] | detects a conflicting antrea-controller |
 //! | `server` | the Kubernetes version, and whether another installation holds the Lease |
-//! | `definitions` | the installed CRDs and their stored versions |
+//! | `crds` | the installed CRDs and their stored versions |
 //! | `antrea` | conflicts with Antrea's controller and agents |
 //! | `webhooks` | admission webhooks that would reject pools and Egresses |
 //! | `api_services` | unavailable aggregated APIs |
-//! | `rights` | the account's RBAC permissions |
+//! | `rbac` | the account's RBAC permissions |
 //! | `bgp` | the BGPPolicy CRD, and the permissions for it |
 //! | `storage` | storage classes and volumes |
 //! | `nodes` | schedulable Nodes, kernels and container runtimes |
@@ -24,12 +24,12 @@ mod api_services;
 mod bgp;
 mod check;
 mod cni;
-mod definitions;
+mod crds;
 mod finding;
 pub mod group_lease;
 mod nodes;
 mod plan;
-mod rights;
+mod rbac;
 mod server;
 mod storage;
 mod webhooks;
@@ -43,7 +43,7 @@ pub use plan::{Plan, Storage};
 
 /// Checks the mode's requirements on the Kubernetes API. `cluster`: the ID of a Raft cluster that may already serve it.
 pub async fn preflight(client: &Client, mode: Mode, cluster: Option<&str>) -> Vec<Finding> {
-    Box::pin(api(client, mode, cluster, false)).await
+    Box::pin(check_api_server(client, mode, cluster, false)).await
 }
 
 /// Runs the checks of [`preflight`], and checks the requirements of the install that `plan` describes.
@@ -52,26 +52,26 @@ pub async fn preflight(client: &Client, mode: Mode, cluster: Option<&str>) -> Ve
 pub async fn predict(client: &Client, mode: Mode, cluster: Option<&str>, plan: &Plan) -> Vec<Check> {
     let is_new = cluster.is_none();
     let (api, mut storage, nodes, cni, service_cidrs, bgp) = tokio::join!(
-        api(client, mode, cluster, plan.installs_crds),
+        check_api_server(client, mode, cluster, plan.installs_crds),
         storage::check(client, plan),
         nodes::check(client, plan, is_new),
         cni::check(client, plan.egress_gateway),
-        async { if plan.egress_gateway { server::service_cidrs(client).await } else { None } },
+        async { if plan.egress_gateway { server::check_service_cidrs(client).await } else { None } },
         Box::pin(bgp::check(client, plan)),
     );
     storage.required &= is_new;
     api.into_iter().map(Check::from).chain([storage]).chain(nodes).chain(cni).chain(service_cidrs).chain(bgp).collect()
 }
 
-async fn api(client: &Client, mode: Mode, cluster: Option<&str>, installs_crds: bool) -> Vec<Finding> {
+async fn check_api_server(client: &Client, mode: Mode, cluster: Option<&str>, installs_crds: bool) -> Vec<Finding> {
     let (version, group, definitions, antrea, webhooks, api_services, rights) = tokio::join!(
-        server::version(client),
-        server::group(client, cluster),
-        definitions::check(client, mode, installs_crds),
+        server::check_version(client),
+        server::check_lease(client, cluster),
+        crds::check(client, mode, installs_crds),
         antrea::check(client, mode),
         webhooks::check(client, mode),
         api_services::check(client),
-        rights::check(client, mode),
+        rbac::check(client, mode),
     );
     [vec![version, group], definitions, antrea, webhooks, api_services, vec![rights]].concat()
 }

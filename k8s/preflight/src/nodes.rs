@@ -18,15 +18,15 @@ const GATEWAY_RHEL_9_BUILD: u32 = 427;
 const CONTAINERD_CNI_1_0: (u32, u32) = (1, 6);
 const CONTAINERD_CNI_1_1: (u32, u32) = (2, 0);
 /// The taints of a Node without a Pod network, which `hostNetwork` tolerates.
-const NO_NETWORK: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/network-unavailable"];
+const NO_NETWORK_TAINTS: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/network-unavailable"];
 /// The maximum number of Nodes or versions in one finding.
-const NAMED_MAX: usize = 5;
+const LISTED_MAX: usize = 5;
 
 /// The facts about a Node that the checks need.
-struct Summary {
+struct NodeSummary {
     name: String,
     /// The reason why no replica can be scheduled there.
-    obstacle: Option<String>,
+    blocker: Option<String>,
     /// Its versions, if an agent would run there.
     system: Option<NodeSystemInfo>,
 }
@@ -36,10 +36,14 @@ pub async fn check(client: &Client, plan: &Plan, is_new: bool) -> Vec<Check> {
     let summary = |node: &Node| {
         let system = node.status.as_ref().and_then(|status| status.node_info.clone());
         let system = system.filter(|_| is_linux(node) && is_selected(node, &plan.agent_node_selector));
-        [Summary { name: node.name_any(), obstacle: obstacle(node, plan), system }]
+        [NodeSummary { name: node.name_any(), blocker: scheduling_blocker(node, plan), system }]
     };
     match list_all(&Api::<Node>::all(client.clone()), summary).await {
-        Ok(nodes) => vec![Check::new(scheduling(&nodes, plan), is_new), kernels(&nodes, plan), runtimes(&nodes, plan)],
+        Ok(nodes) => vec![
+            Check::new(check_scheduling(&nodes, plan), is_new),
+            check_kernels(&nodes, plan),
+            check_runtimes(&nodes, plan),
+        ],
         Err(error) => vec![Check::new(Finding::unknown("Nodes", &error.to_string()), plan.egress_gateway)],
     }
 }
@@ -53,9 +57,10 @@ fn is_selected(node: &Node, selector: &BTreeMap<String, String>) -> bool {
 }
 
 /// As for the scheduler, a Node's conditions count only by their taints.
-fn obstacle(node: &Node, plan: &Plan) -> Option<String> {
+fn scheduling_blocker(node: &Node, plan: &Plan) -> Option<String> {
     let host_network = plan.host_network || (plan.ipam && plan.storage == Storage::Local);
-    let is_tolerated = |key: &String| plan.tolerations.contains(key) || (host_network && NO_NETWORK.contains(&&**key));
+    let is_tolerated =
+        |key: &String| plan.tolerations.contains(key) || (host_network && NO_NETWORK_TAINTS.contains(&&**key));
     let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
     if !is_linux(node) {
         Some("does not run Linux".to_owned())
@@ -69,40 +74,43 @@ fn obstacle(node: &Node, plan: &Plan) -> Option<String> {
     }
 }
 
-fn scheduling(nodes: &[Summary], plan: &Plan) -> Finding {
+fn check_scheduling(nodes: &[NodeSummary], plan: &Plan) -> Finding {
     let about = "Nodes";
-    let obstacles: Vec<_> =
-        nodes.iter().filter_map(|it| Some(format!("{} {}", it.name, it.obstacle.as_ref()?))).collect();
-    let schedulable = nodes.len() - obstacles.len();
+    let blockers: Vec<_> =
+        nodes.iter().filter_map(|it| Some(format!("{} {}", it.name, it.blocker.as_ref()?))).collect();
+    let schedulable = nodes.len() - blockers.len();
     let found = format!("{schedulable} of {} are schedulable, and the replicas need {}", nodes.len(), plan.replicas);
     if schedulable >= plan.replicas {
-        return Finding::fit(about, found);
+        return Finding::passed(about, found);
     }
-    let has = |text: &str| obstacles.iter().any(|obstacle| obstacle.contains(text));
+    let has = |text: &str| blockers.iter().any(|blocker| blocker.contains(text));
     let remedies = [
         (true, "add Nodes, or uncordon them"),
         (has(" the taint "), "or tolerate a taint with the chart value pod.tolerations (check it with --tolerate KEY)"),
-        (NO_NETWORK.into_iter().any(has), "or, if there is no Pod network yet, set hostNetwork=true (--host-network)"),
+        (
+            NO_NETWORK_TAINTS.into_iter().any(has),
+            "or, if there is no Pod network yet, set hostNetwork=true (--host-network)",
+        ),
         (schedulable > 0, "or set replicas=1 (--replicas 1), which is not highly available"),
     ];
     let todo: Vec<_> = remedies.into_iter().filter_map(|(applies, remedy)| applies.then_some(remedy)).collect();
-    let found = if obstacles.is_empty() { found } else { format!("{found}: {}", some_of(&obstacles)) };
-    Finding::unfit(about, found, todo.join(",\n"))
+    let found = if blockers.is_empty() { found } else { format!("{found}: {}", join_truncated(&blockers)) };
+    Finding::failed(about, found, todo.join(",\n"))
 }
 
-fn kernels(nodes: &[Summary], plan: &Plan) -> Check {
+fn check_kernels(nodes: &[NodeSummary], plan: &Plan) -> Check {
     let about = "kernels";
-    let versions = Versions::of(nodes, |system| &system.kernel_version);
-    let unsupported = versions.that(|version| !supports_gateway(version));
+    let versions = Versions::from_nodes(nodes, |system| &system.kernel_version);
+    let unsupported = versions.describe_matching(|version| !supports_gateway(version));
     if unsupported.is_empty() {
-        return Finding::fit(about, versions.distinct()).into();
+        return Finding::passed(about, versions.describe_distinct()).into();
     }
     let (major, minor) = GATEWAY_KERNEL;
     let found = format!(
         "the Egress gateway needs Linux {major}.{minor} or the kernel of RHEL 9.4 (5.14.0-{GATEWAY_RHEL_9_BUILD}), but {}",
-        some_of(&unsupported)
+        join_truncated(&unsupported)
     );
-    Check::new(Finding::unfit(about, found, upgrade("kernels")), plan.egress_gateway)
+    Check::new(Finding::failed(about, found, upgrade_advice("kernels")), plan.egress_gateway)
 }
 
 /// Whether a kernel is known to have the gateway's features. Rocky, Alma and RHCOS number their builds as RHEL does.
@@ -113,25 +121,26 @@ fn supports_gateway(version: &str) -> bool {
     }
 }
 
-fn runtimes(nodes: &[Summary], plan: &Plan) -> Check {
+fn check_runtimes(nodes: &[NodeSummary], plan: &Plan) -> Check {
     let about = "container runtimes";
-    let versions = Versions::of(nodes, |system| &system.container_runtime_version);
-    let before = |first| versions.that(|it| it.strip_prefix("containerd://").is_some_and(|it| is_older(it, first)));
+    let versions = Versions::from_nodes(nodes, |system| &system.container_runtime_version);
+    let before =
+        |first| versions.describe_matching(|it| it.strip_prefix("containerd://").is_some_and(|it| is_older(it, first)));
     let (without_1_0, without_1_1) = (before(CONTAINERD_CNI_1_0), before(CONTAINERD_CNI_1_1));
     if !without_1_0.is_empty() {
         let (major, minor) = CONTAINERD_CNI_1_0;
-        let found = format!("IPAM needs containerd {major}.{minor}, but {}", some_of(&without_1_0));
-        Check::new(Finding::unfit(about, found, upgrade("runtimes")), plan.ipam)
+        let found = format!("IPAM needs containerd {major}.{minor}, but {}", join_truncated(&without_1_0));
+        Check::new(Finding::failed(about, found, upgrade_advice("runtimes")), plan.ipam)
     } else if plan.ipam && !without_1_1.is_empty() {
         let (major, minor) = CONTAINERD_CNI_1_1;
-        let found = format!("cniVersion 1.1.0 needs containerd {major}.{minor}, but {}", some_of(&without_1_1));
-        Check::new(Finding::unfit(about, found, "use cniVersion 1.0.0 in the chart value agent.networks"), false)
+        let found = format!("cniVersion 1.1.0 needs containerd {major}.{minor}, but {}", join_truncated(&without_1_1));
+        Check::new(Finding::failed(about, found, "use cniVersion 1.0.0 in the chart value agent.networks"), false)
     } else {
-        Finding::fit(about, versions.distinct()).into()
+        Finding::passed(about, versions.describe_distinct()).into()
     }
 }
 
-fn upgrade(what: &str) -> String {
+fn upgrade_advice(what: &str) -> String {
     format!(
         "upgrade these {what},\n\
          or keep the agents off their Nodes with the chart value agent.pod.nodeSelector (--agent-node-selector)"
@@ -142,19 +151,23 @@ fn upgrade(what: &str) -> String {
 struct Versions<'a>(Vec<(&'a str, &'a str)>);
 
 impl<'a> Versions<'a> {
-    fn of(nodes: &'a [Summary], component: fn(&NodeSystemInfo) -> &String) -> Versions<'a> {
+    fn from_nodes(nodes: &'a [NodeSummary], component: fn(&NodeSystemInfo) -> &String) -> Versions<'a> {
         let all = nodes.iter().filter_map(|node| Some((node.name.as_str(), component(node.system.as_ref()?).as_str())));
         Versions(all.filter(|(_, version)| !version.is_empty()).collect())
     }
 
-    fn that(&self, matches: impl Fn(&str) -> bool) -> Vec<String> {
+    fn describe_matching(&self, matches: impl Fn(&str) -> bool) -> Vec<String> {
         let matching = self.0.iter().filter(|(_, version)| matches(version));
         matching.map(|(node, version)| format!("{node} has {version}")).collect()
     }
 
-    fn distinct(&self) -> String {
+    fn describe_distinct(&self) -> String {
         let versions: BTreeSet<String> = self.0.iter().map(|(_, version)| (*version).to_owned()).collect();
-        if versions.is_empty() { "no Node reports a version".to_owned() } else { some_of(&Vec::from_iter(versions)) }
+        if versions.is_empty() {
+            "no Node reports a version".to_owned()
+        } else {
+            join_truncated(&Vec::from_iter(versions))
+        }
     }
 }
 
@@ -169,8 +182,8 @@ fn parse_version(version: &str) -> Option<(u32, u32)> {
     Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
 }
 
-fn some_of(items: &[String]) -> String {
-    match items.split_at_checked(NAMED_MAX) {
+fn join_truncated(items: &[String]) -> String {
+    match items.split_at_checked(LISTED_MAX) {
         Some((named, rest)) if !rest.is_empty() => format!("{}, and {} more", named.join(", "), rest.len()),
         _ => items.join(", "),
     }

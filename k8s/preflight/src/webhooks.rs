@@ -1,6 +1,6 @@
 //! Checks for admission webhooks that would reject pools and Egresses.
 
-use holdfast_k8s_client::{RequestError, answered};
+use holdfast_k8s_client::{RequestError, with_timeout};
 use holdfast_statemachine::adopt::Mode;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind, ListParams};
@@ -68,21 +68,21 @@ impl Rule {
 pub async fn check(client: &Client, mode: Mode) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (kind, plural) in KINDS {
-        match asked(client, kind, plural).await {
+        match list_matching_webhooks(client, kind, plural).await {
             Ok(webhooks) => {
                 for (configuration, webhook) in webhooks {
                     let is_served = match &webhook.client_config.service {
                         None => Ok(true),
                         Some(service) => has_endpoints(client, service).await,
                     };
-                    findings.push(judge(&configuration, &webhook, mode, is_served));
+                    findings.push(check_webhook(&configuration, &webhook, mode, is_served));
                 }
             }
             Err(error) => findings.push(Finding::unknown(plural, &error.to_string())),
         }
     }
     if findings.is_empty() {
-        vec![Finding::fit("webhooks", "no admission webhook applies to pools or Egresses")]
+        vec![Finding::passed("webhooks", "no admission webhook applies to pools or Egresses")]
     } else {
         findings
     }
@@ -97,11 +97,15 @@ enum ListError {
 }
 
 /// Lists the webhooks of a kind that match pools or Egresses, each with the kubectl name of its configuration.
-async fn asked(client: &Client, kind: &str, plural: &str) -> Result<Vec<(String, Webhook)>, ListError> {
+async fn list_matching_webhooks(
+    client: &Client,
+    kind: &str,
+    plural: &str,
+) -> Result<Vec<(String, Webhook)>, ListError> {
     let group = GroupVersionKind::gvk("admissionregistration.k8s.io", "v1", kind);
     let all = Api::<DynamicObject>::all_with(client.clone(), &ApiResource::from_gvk_with_plural(&group, plural));
     let mut asked = Vec::new();
-    for configuration in answered(all.list(&ListParams::default())).await? {
+    for configuration in with_timeout(all.list(&ListParams::default())).await? {
         let name = format!("{} {}", kind.to_lowercase(), configuration.name_any());
         let Some(webhooks) = configuration.data.get("webhooks") else { continue };
         let webhooks =
@@ -116,20 +120,20 @@ async fn asked(client: &Client, kind: &str, plural: &str) -> Result<Vec<(String,
 async fn has_endpoints(client: &Client, service: &Service) -> Result<bool, RequestError> {
     let slices = Api::<EndpointSlice>::namespaced(client.clone(), &service.namespace);
     let of_service = ListParams::default().labels(&format!("kubernetes.io/service-name={}", service.name));
-    let slices = answered(slices.list(&of_service)).await?;
+    let slices = with_timeout(slices.list(&of_service)).await?;
     let mut endpoints = slices.iter().flat_map(|slice| slice.endpoints.iter().flatten());
     // An endpoint without a `ready` condition counts as ready.
     Ok(endpoints.any(|it| it.conditions.as_ref().and_then(|conditions| conditions.ready) != Some(false)))
 }
 
 /// `configuration`: the webhook's configuration, as kubectl names it. `is_served`: whether its Service has an endpoint.
-fn judge(configuration: &str, webhook: &Webhook, mode: Mode, is_served: Result<bool, RequestError>) -> Finding {
+fn check_webhook(configuration: &str, webhook: &Webhook, mode: Mode, is_served: Result<bool, RequestError>) -> Finding {
     let about = format!("webhook {}", webhook.name);
     let patch = format!(r#"{{"webhooks":[{{"$patch":"delete","name":"{}"}}]}}"#, webhook.name);
     let remove = format!("kubectl patch {configuration} -p '{patch}'");
     if mode == Mode::Standalone && webhook.name.ends_with(".antrea.io") {
         // Once its features are off, antrea-controller has no handler for it. The API server takes that for a refusal.
-        return Finding::unfit(
+        return Finding::failed(
             about,
             "sends pools and Egresses to antrea-controller, which would reject them all",
             remove,
@@ -143,12 +147,12 @@ fn judge(configuration: &str, webhook: &Webhook, mode: Mode, is_served: Result<b
         Ok(false) if fails => {
             let found = format!("rejects all pools and Egresses, because {service} has no endpoints");
             let todo = format!("start its backend, or if it was uninstalled: {remove}");
-            Finding::unfit(about, found, todo)
+            Finding::failed(about, found, todo)
         }
         Ok(_) if fails => {
-            Finding::fit(about, format!("is available; writes are rejected whenever {service} is unreachable"))
+            Finding::passed(about, format!("is available; writes are rejected whenever {service} is unreachable"))
         }
-        Ok(_) => Finding::fit(about, format!("fails open: writes are admitted while {service} is unreachable")),
+        Ok(_) => Finding::passed(about, format!("fails open: writes are admitted while {service} is unreachable")),
     }
 }
 
@@ -180,7 +184,7 @@ mod tests {
     #[test]
     fn a_webhook_without_endpoints_refuses_everything_unless_it_may_be_ignored() {
         let fits = |name, policy, mode, is_served| {
-            judge("x", &webhook(name, "ippools", policy), mode, Ok(is_served)).todo.is_none()
+            check_webhook("x", &webhook(name, "ippools", policy), mode, Ok(is_served)).todo.is_none()
         };
         for mode in [Mode::Standalone, Mode::Antrea] {
             assert!(!fits("judge.io", None, mode, false) && !fits("judge.io", Some("Fail"), mode, false));

@@ -21,13 +21,13 @@ pub struct GroupId {
 }
 
 /// The Egresses of a group. `None` while its Namespace is unknown.
-type Verdict = Option<Arc<Precedence>>;
+type EgressMatch = Option<Arc<Precedence>>;
 
 #[derive(Debug)]
 struct LabelGroup {
     /// The UIDs of its Pods.
     pods: HashSet<Name>,
-    verdict: Verdict,
+    egress_match: EgressMatch,
 }
 
 #[derive(Debug, Default)]
@@ -40,24 +40,24 @@ struct Namespace {
 
 /// Matches label sets against the rules, and interns the results.
 #[derive(Debug, Default)]
-struct Verdicts {
+struct MatchCache {
     rules: Rules,
     /// Each result by its candidates, with the number of groups that use it.
     uses: HashMap<Arc<[Candidate]>, (Arc<Precedence>, usize)>,
     overlaps_are_taken: bool,
 }
 
-impl Verdicts {
-    fn acquire(&mut self, namespace: Option<&Labels>, pod: &Labels) -> Verdict {
-        let entry = self.uses.entry(self.rules.selecting(namespace?, pod));
-        let (precedence, uses) = entry.or_insert_with_key(|it| (Arc::new(Precedence::of(it.clone())), 0));
+impl MatchCache {
+    fn acquire(&mut self, namespace: Option<&Labels>, pod: &Labels) -> EgressMatch {
+        let entry = self.uses.entry(self.rules.find_candidates(namespace?, pod));
+        let (precedence, uses) = entry.or_insert_with_key(|it| (Arc::new(Precedence::from_candidates(it.clone())), 0));
         self.overlaps_are_taken &= *uses > 0 || precedence.overlaps.is_empty();
         *uses += 1;
         Some(precedence.clone())
     }
 
-    fn release(&mut self, verdict: Verdict) {
-        let Some(precedence) = verdict else { return };
+    fn release(&mut self, egress_match: EgressMatch) {
+        let Some(precedence) = egress_match else { return };
         let (_, uses) = self.uses.get_mut(&precedence.candidates).expect("a verdict is counted until it is released");
         *uses -= 1;
         if *uses == 0 {
@@ -67,14 +67,14 @@ impl Verdicts {
     }
 
     /// Matches the affected groups of a Namespace again. Returns the Pods whose result has changed.
-    fn renew(&mut self, namespace: &mut Namespace, is_affected: impl Fn(&Labels) -> bool) -> Vec<Name> {
+    fn rematch_groups(&mut self, namespace: &mut Namespace, is_affected: impl Fn(&Labels) -> bool) -> Vec<Name> {
         let mut pods = Vec::new();
         for (labels, group) in namespace.groups.iter_mut().filter(|(labels, _)| is_affected(labels)) {
-            let verdict = self.acquire(namespace.labels.as_ref(), labels);
-            if verdict != group.verdict {
+            let egress_match = self.acquire(namespace.labels.as_ref(), labels);
+            if egress_match != group.egress_match {
                 pods.extend(group.pods.iter().cloned());
             }
-            self.release(std::mem::replace(&mut group.verdict, verdict));
+            self.release(std::mem::replace(&mut group.egress_match, egress_match));
         }
         pods
     }
@@ -84,27 +84,30 @@ impl Verdicts {
 #[derive(Debug, Default)]
 pub struct LabelGroups {
     namespaces: HashMap<Name, Namespace>,
-    verdicts: Verdicts,
+    match_cache: MatchCache,
 }
 
 impl LabelGroups {
     /// Adds a Pod to the group for its labels.
-    pub fn join(&mut self, uid: Name, namespace: Name, labels: Labels) -> GroupId {
-        let Namespace { labels: around, groups, .. } = self.namespaces.entry(namespace.clone()).or_default();
+    pub fn add_pod(&mut self, uid: Name, namespace: Name, labels: Labels) -> GroupId {
+        let Namespace { labels: namespace_labels, groups, .. } = self.namespaces.entry(namespace.clone()).or_default();
         let entry = groups.entry(Arc::new(labels));
         let labels = entry.key().clone();
-        let new = || LabelGroup { pods: HashSet::new(), verdict: self.verdicts.acquire(around.as_ref(), &labels) };
+        let new = || LabelGroup {
+            pods: HashSet::new(),
+            egress_match: self.match_cache.acquire(namespace_labels.as_ref(), &labels),
+        };
         entry.or_insert_with(new).pods.insert(uid);
         GroupId { namespace, labels }
     }
 
     /// Removes a Pod from a group.
-    pub fn leave(&mut self, uid: &Name, id: &GroupId) {
+    pub fn remove_pod(&mut self, uid: &Name, id: &GroupId) {
         let Some(namespace) = self.namespaces.get_mut(&id.namespace) else { return };
         let Some(group) = namespace.groups.get_mut(&id.labels) else { return };
         group.pods.remove(uid);
         if group.pods.is_empty() {
-            self.verdicts.release(group.verdict.take());
+            self.match_cache.release(group.egress_match.take());
             namespace.groups.remove(&id.labels);
         }
         if !namespace.exists {
@@ -120,7 +123,7 @@ impl LabelGroups {
             return Vec::new();
         }
         namespace.labels = Some(labels);
-        self.verdicts.renew(namespace, |_| true)
+        self.match_cache.rematch_groups(namespace, |_| true)
     }
 
     /// Removes a Namespace as soon as it has no Pods.
@@ -135,10 +138,10 @@ impl LabelGroups {
     /// Replaces the rules of an Egress. Returns the Pods whose Egress may have changed.
     pub fn put_egress(&mut self, name: &Name, rules: Vec<Rule>) -> Vec<Name> {
         let mut pods = Vec::new();
-        for rule in self.verdicts.rules.put(name, rules) {
+        for rule in self.match_cache.rules.put(name, rules) {
             for namespace in self.namespaces.values_mut() {
                 if namespace.labels.as_ref().is_some_and(|labels| rule.namespaces.matches(labels)) {
-                    pods.extend(self.verdicts.renew(namespace, |labels| rule.pods.matches(labels)));
+                    pods.extend(self.match_cache.rematch_groups(namespace, |labels| rule.pods.matches(labels)));
                 }
             }
         }
@@ -147,7 +150,7 @@ impl LabelGroups {
 
     /// The rules of all Egresses.
     pub fn rules(&self) -> &Rules {
-        &self.verdicts.rules
+        &self.match_cache.rules
     }
 
     /// The labels of a group and of its Namespace.
@@ -157,17 +160,17 @@ impl LabelGroups {
     }
 
     /// The Egresses of a group. `None` while its Namespace is unknown.
-    pub fn selecting(&self, id: &GroupId) -> Option<&Precedence> {
-        self.namespaces.get(&id.namespace)?.groups.get(&id.labels)?.verdict.as_deref()
+    pub fn precedence(&self, id: &GroupId) -> Option<&Precedence> {
+        self.namespaces.get(&id.namespace)?.groups.get(&id.labels)?.egress_match.as_deref()
     }
 
     /// Returns all overlaps, or `None` if they are known to be unchanged since the last call.
     pub fn take_overlaps(&mut self) -> Option<Overlaps> {
-        if std::mem::replace(&mut self.verdicts.overlaps_are_taken, true) {
+        if std::mem::replace(&mut self.match_cache.overlaps_are_taken, true) {
             return None;
         }
         let mut overlaps = Overlaps::new();
-        for (younger, older) in self.verdicts.uses.values().flat_map(|(precedence, _)| &precedence.overlaps) {
+        for (younger, older) in self.match_cache.uses.values().flat_map(|(precedence, _)| &precedence.overlaps) {
             overlaps.entry(younger.clone()).or_default().insert(older.clone());
         }
         Some(overlaps)

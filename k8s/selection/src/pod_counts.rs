@@ -31,40 +31,40 @@ impl PodCounts {
         if self.pods.get(uid) == now.as_ref() {
             return;
         }
-        if let Some(former) = self.pods.remove(uid) {
-            self.count(&former, -1);
+        if let Some(previous) = self.pods.remove(uid) {
+            self.adjust_counts(&previous, -1);
         }
         if let Some(now) = now {
-            self.count(&now, 1);
+            self.adjust_counts(&now, 1);
             self.pods.insert(uid.clone(), now);
         }
     }
 
-    /// Makes an Egress part of the next [`PodCounts::take_selected`].
-    pub fn touch_egress(&mut self, name: &Name) {
+    /// Makes an Egress part of the next [`PodCounts::take_changed_counts`].
+    pub fn mark_egress_dirty(&mut self, name: &Name) {
         self.by_egress.dirty.insert(name.clone());
     }
 
     /// The Egresses whose count may have changed since the last call.
-    pub fn take_selected(&mut self) -> BTreeMap<Name, u32> {
-        self.by_egress.take()
+    pub fn take_changed_counts(&mut self) -> BTreeMap<Name, u32> {
+        self.by_egress.take_changed()
     }
 
     /// Returns the Nodes that have started or stopped awaiting a Pod's address since the last call.
-    pub fn take_awaited(&mut self) -> Vec<(Name, bool)> {
-        let nodes = self.by_node.take().into_iter().map(|(node, count)| (node, count > 0));
+    pub fn take_awaiting_changes(&mut self) -> Vec<(Name, bool)> {
+        let nodes = self.by_node.take_changed().into_iter().map(|(node, count)| (node, count > 0));
         let changed = |(node, awaits): &(Name, bool)| {
             if *awaits { self.awaiting.insert(node.clone()) } else { self.awaiting.remove(node) }
         };
         nodes.filter(changed).collect()
     }
 
-    /// All Nodes that await a Pod's address, as of the last [`PodCounts::take_awaited`].
-    pub fn whole_awaited(&self) -> Vec<(Name, bool)> {
+    /// All Nodes that await a Pod's address, as of the last [`PodCounts::take_awaiting_changes`].
+    pub fn awaiting_nodes(&self) -> Vec<(Name, bool)> {
         self.awaiting.iter().map(|node| (node.clone(), true)).collect()
     }
 
-    fn count(&mut self, pod: &SelectedPod, step: i32) {
+    fn adjust_counts(&mut self, pod: &SelectedPod, step: i32) {
         for egress in &*pod.egresses {
             self.by_egress.add(egress, step);
         }
@@ -90,7 +90,7 @@ impl Counter {
         self.dirty.insert(name.clone());
     }
 
-    fn take(&mut self) -> BTreeMap<Name, u32> {
+    fn take_changed(&mut self) -> BTreeMap<Name, u32> {
         let counted = |name: Name| {
             let count = self.counts.get(&name).copied().unwrap_or_default();
             (name, count)

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use holdfast_k8s_objects::steering::{Steering, everywhere};
+use holdfast_k8s_objects::steering::{Steering, default_routes};
 use holdfast_statemachine::Name;
 use ipnet::IpNet;
 
@@ -55,8 +55,8 @@ struct Mentions {
 }
 
 impl Precedence {
-    pub fn of(candidates: Arc<[Candidate]>) -> Precedence {
-        let mut cidrs: BTreeMap<IpNet, Mentions> = everywhere().map(|it| (it, Mentions::default())).into();
+    pub fn from_candidates(candidates: Arc<[Candidate]>) -> Precedence {
+        let mut cidrs: BTreeMap<IpNet, Mentions> = default_routes().map(|it| (it, Mentions::default())).into();
         for (at, Candidate { steering, .. }) in candidates.iter().enumerate() {
             for cidr in steering.prefixes() {
                 cidrs.entry(cidr).or_default().named_by.push(at);
@@ -66,25 +66,25 @@ impl Precedence {
             }
         }
         let (mut winning, mut overlaps) = (BTreeSet::<&Name>::new(), BTreeSet::new());
-        let families = everywhere().map(|root| {
+        let families = default_routes().map(|root| {
             let (mut default, mut by_destination) = (None, BTreeMap::<Option<Name>, Vec<IpNet>>::new());
             // A CIDR sorts right before those inside it, so this stack holds the CIDRs that enclose the current one.
-            let mut around: Vec<(&IpNet, &Mentions, Option<&Name>)> = Vec::new();
+            let mut enclosing: Vec<(&IpNet, &Mentions, Option<&Name>)> = Vec::new();
             for (cidr, mentions) in cidrs.iter().filter(|(cidr, _)| root.contains(*cidr)) {
-                around.retain(|(outer, ..)| outer.contains(cidr));
-                let path: Vec<&Mentions> = around.iter().map(|it| it.1).chain([mentions]).collect();
-                let tied = best(&candidates, &path);
+                enclosing.retain(|(outer, ..)| outer.contains(cidr));
+                let path: Vec<&Mentions> = enclosing.iter().map(|it| it.1).chain([mentions]).collect();
+                let tied = best_candidates(&candidates, &path);
                 let winner = tied.first().map(|at| &candidates[*at].egress);
                 winning.extend(winner);
                 for loser in tied.iter().skip(1).map(|at| &candidates[*at]).filter(|it| it.is_accepted) {
                     overlaps.extend(winner.map(|older| (loser.egress.clone(), older.clone())));
                 }
-                match around.last() {
+                match enclosing.last() {
                     None => default = winner.cloned(),
                     Some((.., outer)) if *outer == winner => {}
                     Some(_) => by_destination.entry(winner.cloned()).or_default().push(*cidr),
                 }
-                around.push((cidr, mentions, winner));
+                enclosing.push((cidr, mentions, winner));
             }
             Winners { default, by_destination: by_destination.into_iter().collect() }
         });
@@ -98,7 +98,7 @@ impl Precedence {
 }
 
 /// The best candidates for the last CIDR of a path, oldest first. Only age breaks the tie between them.
-fn best(candidates: &[Candidate], path: &[&Mentions]) -> Vec<usize> {
+fn best_candidates(candidates: &[Candidate], path: &[&Mentions]) -> Vec<usize> {
     let excluded: BTreeSet<usize> = path.iter().flat_map(|it| &it.excluded_by).copied().collect();
     for is_accepted in [true, false] {
         for mentions in path.iter().rev() {

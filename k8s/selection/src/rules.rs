@@ -59,12 +59,12 @@ impl Rules {
     }
 
     /// Whether an Egress has rules.
-    pub fn has(&self, egress: &Name) -> bool {
+    pub fn contains_egress(&self, egress: &Name) -> bool {
         self.by_egress.contains_key(egress)
     }
 
     /// The rules of an Egress.
-    pub fn of(&self, egress: &Name) -> impl Iterator<Item = &Rule> {
+    pub fn for_egress(&self, egress: &Name) -> impl Iterator<Item = &Rule> {
         self.by_egress.get(egress).into_iter().flatten().map(Arc::as_ref)
     }
 
@@ -75,11 +75,11 @@ impl Rules {
             return Vec::new();
         }
         let mut changed = self.by_egress.remove(egress).unwrap_or_default();
-        for former in &changed {
-            let mut others = self.by_anchor.remove(&former.anchor()).unwrap_or_default();
-            others.retain(|other| !Arc::ptr_eq(other, former));
+        for previous in &changed {
+            let mut others = self.by_anchor.remove(&previous.anchor()).unwrap_or_default();
+            others.retain(|other| !Arc::ptr_eq(other, previous));
             if !others.is_empty() {
-                self.by_anchor.insert(former.anchor(), others);
+                self.by_anchor.insert(previous.anchor(), others);
             }
         }
         for rule in new {
@@ -91,7 +91,7 @@ impl Rules {
     }
 
     /// Returns the Egress versions that select a Pod: accepted versions first, then by age, oldest first.
-    pub fn selecting(&self, namespace: &Labels, pod: &Labels) -> Arc<[Candidate]> {
+    pub fn find_candidates(&self, namespace: &Labels, pod: &Labels) -> Arc<[Candidate]> {
         let anchors = anchors(namespace, pod).chain([Anchor::Anywhere]);
         let candidates = anchors.filter_map(|anchor| self.by_anchor.get(&anchor)).flatten();
         let matching = candidates.filter(|rule| rule.pods.matches(pod) && rule.namespaces.matches(namespace));

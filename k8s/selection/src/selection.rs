@@ -82,16 +82,16 @@ pub struct Selection {
 impl Selection {
     /// Replaces the rules of an Egress. One that is deleted has none.
     pub fn put_egress(&mut self, name: &Name, rules: Vec<Rule>) {
-        self.counts.touch_egress(name);
+        self.counts.mark_egress_dirty(name);
         for uid in self.groups.put_egress(name, rules) {
-            self.touch(&uid);
+            self.mark_pod_dirty(&uid);
         }
     }
 
     /// Sets the labels of a Namespace.
     pub fn put_namespace(&mut self, name: Name, labels: Labels) {
         for uid in self.groups.put_namespace(name, labels) {
-            self.touch(&uid);
+            self.mark_pod_dirty(&uid);
         }
     }
 
@@ -103,25 +103,25 @@ impl Selection {
     /// Adds or updates a Pod.
     pub fn put_pod(&mut self, pod: RunningPod, labels: Labels) {
         let uid = pod.uid.clone();
-        self.end_claims(&uid);
+        self.remove_claims(&uid);
         self.claims.extend(pod.addresses.iter().map(|address| (*address, uid.clone())));
-        let group = self.groups.join(uid.clone(), pod.namespace.clone(), labels);
-        if let Some(former) = self.members.remove(&uid).filter(|former| former.group != group) {
-            self.groups.leave(&uid, &former.group);
+        let group = self.groups.add_pod(uid.clone(), pod.namespace.clone(), labels);
+        if let Some(previous) = self.members.remove(&uid).filter(|previous| previous.group != group) {
+            self.groups.remove_pod(&uid, &previous.group);
         }
         self.members.insert(uid.clone(), Member { pod, group, is_deleted: false });
-        self.touch(&uid);
+        self.mark_pod_dirty(&uid);
     }
 
     /// Removes a deleted or terminated Pod. It may still send traffic, so it keeps the addresses of its attachments.
     pub fn delete_pod(&mut self, uid: &Name) {
-        self.end_claims(uid);
+        self.remove_claims(uid);
         self.counts.put(uid, None);
         let is_attached = self.attachments(uid).next().is_some();
         let Some(member) = self.members.get_mut(uid) else { return };
         member.is_deleted = true;
         if !is_attached {
-            self.groups.leave(uid, &member.group);
+            self.groups.remove_pod(uid, &member.group);
             self.members.remove(uid);
         }
     }
@@ -133,16 +133,16 @@ impl Selection {
         }
         self.dirty.insert(address);
         self.orphans.remove(&address);
-        if let Some(former) = self.attached.remove(&address) {
-            self.attached_to.remove(&(former.clone(), address));
-            if self.members.get(&former).is_some_and(|member| member.is_deleted) {
-                self.delete_pod(&former);
+        if let Some(previous) = self.attached.remove(&address) {
+            self.attached_to.remove(&(previous.clone(), address));
+            if self.members.get(&previous).is_some_and(|member| member.is_deleted) {
+                self.delete_pod(&previous);
             }
-            self.recount(&former);
+            self.update_pod_counts(&previous);
         }
         if let Some(uid) = uid {
             self.attached_to.insert((uid.clone(), address));
-            self.recount(&uid);
+            self.update_pod_counts(&uid);
             self.attached.insert(address, uid);
         }
     }
@@ -158,7 +158,7 @@ impl Selection {
     pub fn take_changes(&mut self) -> Vec<(IpAddr, Option<PodAddress>)> {
         let mut changes = Vec::new();
         for address in std::mem::take(&mut self.dirty) {
-            let now = self.resolve(address);
+            let now = self.resolve_address(address);
             let before = match now.clone() {
                 Some(now) => self.named.insert(address, now),
                 None => self.named.remove(&address),
@@ -177,22 +177,22 @@ impl Selection {
 
     /// Returns the Nodes that have started or stopped awaiting a selected Pod's first address since the last call.
     pub fn take_awaited(&mut self) -> Vec<(Name, bool)> {
-        self.counts.take_awaited()
+        self.counts.take_awaiting_changes()
     }
 
     /// All Nodes that await a selected Pod's address, as of the last [`Selection::take_awaited`].
     pub fn whole_awaited(&self) -> Vec<(Name, bool)> {
-        self.counts.whole_awaited()
+        self.counts.awaiting_nodes()
     }
 
     /// Returns the counts of non-terminated Pods that may have changed since the last call. `None` marks an Egress
     /// without rules.
     pub fn take_selected(&mut self) -> Vec<(Name, Option<u32>)> {
         let counted = |(egress, count): (Name, u32)| {
-            let count = self.groups.rules().has(&egress).then_some(count);
+            let count = self.groups.rules().contains_egress(&egress).then_some(count);
             (egress, count)
         };
-        self.counts.take_selected().into_iter().map(counted).collect()
+        self.counts.take_changed_counts().into_iter().map(counted).collect()
     }
 
     /// Explains a non-terminated Pod, by a linear scan. `selectorless` are the Egresses that have no valid selector.
@@ -200,7 +200,7 @@ impl Selection {
         let is_named = |it: &&Member| !it.is_deleted && it.pod.name == *name && it.pod.namespace == *namespace;
         let Member { pod, group, .. } = self.members.values().find(is_named)?;
         let claimed: BTreeSet<IpAddr> = pod.addresses.iter().copied().chain(self.attachments(&pod.uid)).collect();
-        let addresses = claimed.into_iter().filter(|address| self.owner(*address) == Some(&pod.uid)).collect();
+        let addresses = claimed.into_iter().filter(|address| self.owner_uid(*address) == Some(&pod.uid)).collect();
         let (egress, why) = explain(self.groups.rules(), selectorless, self.groups.labels(group));
         Some(PodSelection { node: pod.node.clone(), addresses, egress, why })
     }
@@ -211,17 +211,17 @@ impl Selection {
     }
 
     /// The Egresses that have rules, and the addresses that are attached.
-    pub fn known(&self) -> (BTreeSet<Name>, BTreeSet<IpAddr>) {
+    pub fn known_egresses_and_addresses(&self) -> (BTreeSet<Name>, BTreeSet<IpAddr>) {
         (self.groups.rules().egresses().cloned().collect(), self.attached.keys().copied().collect())
     }
 
-    fn resolve(&self, address: IpAddr) -> Option<PodAddress> {
-        let uid = self.owner(address)?;
+    fn resolve_address(&self, address: IpAddr) -> Option<PodAddress> {
+        let uid = self.owner_uid(address)?;
         let Some(Member { pod, group, .. }) = self.members.get(uid) else {
             let node = self.orphans.get(&address)?.clone();
             return Some(PodAddress { node, uid: runtime_uid(uid).into(), is_orphan: true, ..PodAddress::default() });
         };
-        let Winners { default, by_destination } = self.groups.selecting(group)?.winners(address);
+        let Winners { default, by_destination } = self.groups.precedence(group)?.winners(address);
         let (egress, by_destination) = (default.clone(), by_destination.clone());
         Some(PodAddress {
             node: pod.node.clone(),
@@ -234,15 +234,15 @@ impl Selection {
     }
 
     /// A restored ledger may have an attachment that ended long ago, so an orphan yields to a Pod's status.
-    fn owner(&self, address: IpAddr) -> Option<&Name> {
+    fn owner_uid(&self, address: IpAddr) -> Option<&Name> {
         match self.attached.get(&address) {
             Some(uid) if self.members.contains_key(uid) || !self.orphans.contains_key(&address) => Some(uid),
-            orphan => self.claimant(address).or(orphan),
+            orphan => self.owner_by_pod_status(address).or(orphan),
         }
     }
 
     /// Among the Pods whose status reports an address, prefers one that is not terminating, and then the newest.
-    fn claimant(&self, address: IpAddr) -> Option<&Name> {
+    fn owner_by_pod_status(&self, address: IpAddr) -> Option<&Name> {
         let claims = self.claims.range((address, Name::default())..).take_while(|(of, _)| *of == address);
         let pods = claims.filter_map(|(_, uid)| Some(&self.members.get(uid)?.pod));
         pods.max_by_key(|pod| (!pod.is_terminating, pod.created)).map(|pod| &pod.uid)
@@ -253,7 +253,7 @@ impl Selection {
         from.take_while(move |(of, _)| of == uid).map(|(_, address)| *address)
     }
 
-    fn end_claims(&mut self, uid: &Name) {
+    fn remove_claims(&mut self, uid: &Name) {
         let Some(member) = self.members.get_mut(uid) else { return };
         for address in std::mem::take(&mut member.pod.addresses) {
             self.claims.remove(&(address, uid.clone()));
@@ -261,17 +261,17 @@ impl Selection {
         }
     }
 
-    fn touch(&mut self, uid: &Name) {
+    fn mark_pod_dirty(&mut self, uid: &Name) {
         let shown = self.members.get(uid).into_iter().flat_map(|member| &member.pod.addresses);
         let addresses: Vec<IpAddr> = shown.copied().chain(self.attachments(uid)).collect();
         self.dirty.extend(addresses);
-        self.recount(uid);
+        self.update_pod_counts(uid);
     }
 
-    fn recount(&mut self, uid: &Name) {
+    fn update_pod_counts(&mut self, uid: &Name) {
         let member = self.members.get(uid).filter(|member| !member.is_deleted);
         let selected = member.and_then(|Member { pod, group, .. }| {
-            let egresses = self.groups.selecting(group).filter(|it| !it.applied.is_empty())?.applied.clone();
+            let egresses = self.groups.precedence(group).filter(|it| !it.applied.is_empty())?.applied.clone();
             let may_get_address = pod.addresses.is_empty() || pod.needs_sandbox;
             let is_awaited = !pod.is_terminating && may_get_address && self.attachments(uid).next().is_none();
             Some(SelectedPod { egresses, awaited_on: is_awaited.then(|| pod.node.clone()) })

@@ -23,15 +23,15 @@ pub enum Awaited {
 pub fn awaited(kind: Kind, there: &Value, wanted: &Value) -> Awaited {
     let differs = |field: &str| there.get(field) != wanted.get(field);
     let is_moved = || ["egressNode", "egressIP", "egressIPs"].into_iter().any(differs);
-    if kind == Kind::Egress && is_moved() || answers(there) != answers(wanted) {
+    if kind == Kind::Egress && is_moved() || spec_conditions(there) != spec_conditions(wanted) {
         return Awaited::ByOthers;
     }
-    if kind == Kind::IpPool { reserved_otherwise(there, wanted) } else { Awaited::ByNobody }
+    if kind == Kind::IpPool { classify_reservation_changes(there, wanted) } else { Awaited::ByNobody }
 }
 
 /// Classifies the addresses that the current status does not list for the same ordinal. An address that has passed to
 /// another owner counts too, because the previous owner's Pod must not take it from the list.
-fn reserved_otherwise(there: &Value, wanted: &Value) -> Awaited {
+fn classify_reservation_changes(there: &Value, wanted: &Value) -> Awaited {
     let ordinal = |item: &'_ Value| item.pointer("/owner/statefulSet").cloned();
     let shown: HashMap<&str, &Value> =
         listed_items(there).iter().filter_map(|item| Some((item.get("ipAddress")?.as_str()?, item))).collect();
@@ -52,7 +52,7 @@ fn reserved_otherwise(there: &Value, wanted: &Value) -> Awaited {
 }
 
 /// The conditions that respond to the spec. `Exhausted` is excluded: it changes with address usage.
-fn answers(status: &Value) -> Vec<[Option<&Value>; 3]> {
+fn spec_conditions(status: &Value) -> Vec<[Option<&Value>; 3]> {
     let conditions = status.get("conditions").and_then(Value::as_array).into_iter().flatten();
     let answers = conditions.filter(|condition| condition["type"] != "Exhausted");
     answers.map(|condition| ["type", "status", "observedGeneration"].map(|field| condition.get(field))).collect()

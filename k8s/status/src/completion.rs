@@ -42,11 +42,11 @@ pub fn is_newer_in(field: &str, there: &Value, managers: &[Manager], cluster: &s
     let shown = there.get("holdfast").and_then(|holdfast| holdfast.get(field)?.as_u64());
     let is_of_this_group = there.pointer("/holdfast/cluster").and_then(Value::as_str) == Some(cluster);
     is_of_this_group
-        && !only_others_wrote(managers, &["status", "holdfast", field])
+        && !is_owned_only_by_others(managers, &["status", "holdfast", field])
         && shown.is_some_and(|shown| shown > at)
 }
 
-fn only_others_wrote(managers: &[Manager], path: &[&str]) -> bool {
+fn is_owned_only_by_others(managers: &[Manager], path: &[&str]) -> bool {
     let mut owners = managers.iter().filter(|manager| manager.owns(path)).peekable();
     owners.peek().is_some() && owners.all(|manager| !manager.is_holdfast())
 }

@@ -58,12 +58,12 @@ pub fn egress_status(ledger: &Ledger, row: &EgressRow, cluster: &str) -> EgressS
         egress_node: first.map(|(_, placement)| placement.node.clone()).unwrap_or_default(),
         egress_ip: first.map(|(address, _)| address.to_string()).unwrap_or_default(),
         egress_ips: addresses.collect(),
-        conditions: vec![allocated(ledger, row), assigned(ledger, row, &granted)],
+        conditions: vec![build_allocated_condition(ledger, row), build_assigned_condition(ledger, row, &granted)],
         holdfast,
     }
 }
 
-pub(super) fn allocated(ledger: &Ledger, row: &EgressRow) -> Condition {
+pub(super) fn build_allocated_condition(ledger: &Ledger, row: &EgressRow) -> Condition {
     let total = row.items.len();
     let done = row.items.iter().filter(|item| item.granted().is_some()).count();
     if done == total {
@@ -78,36 +78,42 @@ pub(super) fn allocated(ledger: &Ledger, row: &EgressRow) -> Condition {
         false,
         row.stamp.at,
         ConditionReason::ALLOCATION_ERROR,
-        counted(done, total, why),
+        format_progress(done, total, why),
     )
 }
 
-fn assigned(ledger: &Ledger, row: &EgressRow, granted: &[(IpAddr, Option<&PlacementRow>)]) -> Condition {
+fn build_assigned_condition(
+    ledger: &Ledger,
+    row: &EgressRow,
+    granted: &[(IpAddr, Option<&PlacementRow>)],
+) -> Condition {
     let total = row.items.len();
     let placed: Vec<&PlacementRow> = granted.iter().filter_map(|(_, placement)| *placement).collect();
     let at = placed.iter().map(|placement| placement.stamp.at).max().unwrap_or(row.stamp.at);
     if placed.len() == total {
         let nodes: Vec<&str> = placed.iter().map(|placement| &*placement.node).collect();
         let s = if nodes.len() == 1 { "" } else { "s" };
-        let stays = granted.iter().filter_map(|(address, placement)| stays(ledger, *address, (*placement)?));
+        let stays =
+            granted.iter().filter_map(|(address, placement)| describe_unready_node(ledger, *address, (*placement)?));
         let decided = format!("assigned to Node{s} {}, not confirmed by an agent", nodes.join(", "));
         let message = std::iter::once(decided).chain(stays).collect::<Vec<_>>().join("; ");
         return Condition::new(ConditionType::IPAssigned, true, at, ConditionReason::ASSIGNED, message);
     }
     let homeless = granted.iter().filter(|(_, placement)| placement.is_none());
-    let homeless = homeless.map(|(address, _)| unplaced(ledger, *address));
-    let staying = granted.iter().filter_map(|(address, placement)| stays(ledger, *address, (*placement)?));
+    let homeless = homeless.map(|(address, _)| describe_unassigned(ledger, *address));
+    let staying =
+        granted.iter().filter_map(|(address, placement)| describe_unready_node(ledger, *address, (*placement)?));
     Condition::new(
         ConditionType::IPAssigned,
         false,
         row.stamp.at,
         ConditionReason::ASSIGNMENT_ERROR,
-        counted(placed.len(), total, homeless.chain(unallocated(granted.len(), total)).chain(staying)),
+        format_progress(placed.len(), total, homeless.chain(describe_unallocated(granted.len(), total)).chain(staying)),
     )
 }
 
 /// The message about unallocated items, if there are any.
-pub(super) fn unallocated(granted: usize, total: usize) -> Option<String> {
+pub(super) fn describe_unallocated(granted: usize, total: usize) -> Option<String> {
     match total - granted {
         0 => None,
         _ if total == 1 => Some("no address is allocated".to_owned()),
@@ -117,13 +123,13 @@ pub(super) fn unallocated(granted: usize, total: usize) -> Option<String> {
 
 /// The message for an IP that stays on a Node which is not ready. The ledger leaves it there between two entries only
 /// if most Nodes of its pool are not ready.
-fn stays(ledger: &Ledger, address: IpAddr, placement: &PlacementRow) -> Option<String> {
+fn describe_unready_node(ledger: &Ledger, address: IpAddr, placement: &PlacementRow) -> Option<String> {
     let is_unready = ledger.tables().life(&placement.node) == Some(Life::NotReady);
     is_unready.then(|| format!("{address} is not moved: its Node is not ready, but neither are most other Nodes"))
 }
 
 /// Explains why no Node hosts an IP: how many Nodes fail each test.
-pub(super) fn unplaced(ledger: &Ledger, address: IpAddr) -> String {
+pub(super) fn describe_unassigned(ledger: &Ledger, address: IpAddr) -> String {
     let why = ledger.explain_address(address).unwrap_or_default();
     let tests = [
         (why.not_ready, "NotReady"),
@@ -142,7 +148,7 @@ pub(super) fn unplaced(ledger: &Ledger, address: IpAddr) -> String {
 }
 
 /// `2 of 3; why; why`, without the count where there is only one address.
-pub(super) fn counted(done: usize, total: usize, why: impl Iterator<Item = String>) -> String {
+pub(super) fn format_progress(done: usize, total: usize, why: impl Iterator<Item = String>) -> String {
     let count = (total > 1).then(|| format!("{done} of {total}"));
     count.into_iter().chain(why).collect::<Vec<_>>().join("; ")
 }

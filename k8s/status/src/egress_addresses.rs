@@ -12,7 +12,7 @@ use holdfast_statemachine::{Name, address};
 use serde_json::{Value, json};
 
 /// The field manager of antrea-controller. The IPs that it wrote were allocated, not user-specified.
-const ANTREA: &str = "antrea-controller";
+const ANTREA_FIELD_MANAGER: &str = "antrea-controller";
 
 /// How the addresses in a spec compare with those in the ledger.
 #[derive(Clone, Debug, PartialEq)]
@@ -29,7 +29,7 @@ pub enum SpecDiff {
 pub fn addresses_were_chosen(spec: &EgressSpec, managers: &[Manager]) -> bool {
     let field = if is_plural(spec) { "egressIPs" } else { "egressIP" };
     let mut owners = managers.iter().filter(|manager| manager.owns(&["spec", field])).peekable();
-    owners.peek().is_some() && owners.all(|owner| owner.is_holdfast() || &*owner.manager == ANTREA)
+    owners.peek().is_some() && owners.all(|owner| owner.is_holdfast() || &*owner.manager == ANTREA_FIELD_MANAGER)
 }
 
 fn is_plural(spec: &EgressSpec) -> bool {
@@ -41,7 +41,7 @@ pub fn compare(spec: &EgressSpec, chosen: bool, row: &EgressRow) -> SpecDiff {
     if is_plural(spec) != row.plural {
         return SpecDiff::Ahead;
     }
-    if row.plural { plural(spec, chosen, row) } else { singular(spec, chosen, row) }
+    if row.plural { compare_plural(spec, chosen, row) } else { compare_singular(spec, chosen, row) }
 }
 
 /// Removes IPs from an Egress's request that the ledger once allocated and has since replaced.
@@ -83,20 +83,20 @@ pub fn chosen_address_was_removed(spec: &EgressSpec, status: &Value, cluster: &s
     row.items.iter().filter_map(|item| item.chosen).any(|address| shown.contains(&address) && !in_spec(address))
 }
 
-fn singular(spec: &EgressSpec, chosen: bool, row: &EgressRow) -> SpecDiff {
+fn compare_singular(spec: &EgressSpec, chosen: bool, row: &EgressRow) -> SpecDiff {
     let [item] = row.items.as_slice() else { return SpecDiff::Ahead };
     let named = |name: &Option<Name>| name.as_deref().filter(|name| !name.is_empty()).map(Name::from);
     if named(&spec.external_ip_pool) != item.pool {
         return SpecDiff::Ahead;
     }
     match address(spec.egress_ip.as_deref(), chosen, item) {
-        Err(NotKnownYet) => SpecDiff::Ahead,
+        Err(SpecIsAhead) => SpecDiff::Ahead,
         Ok(wanted) if wanted == spec.egress_ip => SpecDiff::UpToDate,
         Ok(wanted) => SpecDiff::Patch(json!({"egressIP": wanted})),
     }
 }
 
-fn plural(spec: &EgressSpec, chosen: bool, row: &EgressRow) -> SpecDiff {
+fn compare_plural(spec: &EgressSpec, chosen: bool, row: &EgressRow) -> SpecDiff {
     if spec.external_ip_pools.is_empty() {
         // Without pools nothing is chosen.
         let is_known = row.items.iter().all(|item| item.pool.is_none());
@@ -108,7 +108,7 @@ fn plural(spec: &EgressSpec, chosen: bool, row: &EgressRow) -> SpecDiff {
     }
     let there = |i: usize| spec.egress_ips.get(i).map(|text| &**text).filter(|text| !text.is_empty());
     let wanted = row.items.iter().enumerate().map(|(i, item)| address(there(i), chosen, item));
-    let Ok(wanted) = wanted.collect::<Result<Vec<Option<Name>>, NotKnownYet>>() else { return SpecDiff::Ahead };
+    let Ok(wanted) = wanted.collect::<Result<Vec<Option<Name>>, SpecIsAhead>>() else { return SpecDiff::Ahead };
     if wanted.iter().enumerate().all(|(i, wanted)| wanted.as_deref() == there(i)) {
         return SpecDiff::UpToDate;
     }
@@ -121,21 +121,21 @@ fn plural(spec: &EgressSpec, chosen: bool, row: &EgressRow) -> SpecDiff {
 
 /// The spec is newer than the ledger.
 #[derive(Debug)]
-struct NotKnownYet;
+struct SpecIsAhead;
 
 /// The IP that an item of the spec should have, given its current value.
-fn address(there: Option<&str>, chosen: bool, item: &EgressItemRow) -> Result<Option<Name>, NotKnownYet> {
+fn address(there: Option<&str>, chosen: bool, item: &EgressItemRow) -> Result<Option<Name>, SpecIsAhead> {
     let text = |address: IpAddr| Name::from(address.to_string());
     let Some(there) = there else {
-        return if item.asked.is_some() { Err(NotKnownYet) } else { Ok(item.chosen.map(text)) };
+        return if item.asked.is_some() { Err(SpecIsAhead) } else { Ok(item.chosen.map(text)) };
     };
-    let shown = address::parse(there).map_err(|_| NotKnownYet)?;
+    let shown = address::parse(there).map_err(|_| SpecIsAhead)?;
     if item.asked == Some(shown) || item.chosen == Some(shown) {
         // A user's text of the address stays as it is written.
         return Ok(Some(there.into()));
     }
     // The ledger chose this address once and has replaced it since.
-    if chosen && item.asked.is_none() { Ok(item.chosen.map(text)) } else { Err(NotKnownYet) }
+    if chosen && item.asked.is_none() { Ok(item.chosen.map(text)) } else { Err(SpecIsAhead) }
 }
 
 #[cfg(test)]

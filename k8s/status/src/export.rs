@@ -86,7 +86,7 @@ impl Metadata {
         Metadata { name: name.clone(), uid, creation_timestamp: None, annotations: BTreeMap::new() }
     }
 
-    fn of_pool(tables: &Tables, id: &PoolId, wanted: &PutPool) -> Metadata {
+    fn from_pool(tables: &Tables, id: &PoolId, wanted: &PutPool) -> Metadata {
         Metadata { annotations: pool_annotations(tables, id), ..Metadata::new(&id.name, &wanted.uid) }
     }
 }
@@ -132,14 +132,14 @@ fn drop_defaults<const N: usize>(all: [(&'static str, String, &str); N]) -> BTre
 pub fn list(ledger: &Ledger, cluster: &str) -> List {
     let tables = ledger.tables();
     let mut items: Vec<Exported> =
-        tables.egresses().iter().map(|(name, row)| egress(ledger, name, row, cluster)).collect();
+        tables.egresses().iter().map(|(name, row)| export_egress(ledger, name, row, cluster)).collect();
     let of_kind = |kind| tables.pools().iter().filter(move |(id, _)| id.kind == kind);
-    items.extend(of_kind(PoolKind::ExternalIpPool).map(|(id, row)| external_ip_pool(ledger, id, row, cluster)));
-    items.extend(of_kind(PoolKind::IpPool).map(|(id, row)| ip_pool(ledger, id, row, cluster)));
+    items.extend(of_kind(PoolKind::ExternalIpPool).map(|(id, row)| export_external_ip_pool(ledger, id, row, cluster)));
+    items.extend(of_kind(PoolKind::IpPool).map(|(id, row)| export_ip_pool(ledger, id, row, cluster)));
     List { api_version: "v1", kind: "List", items }
 }
 
-fn egress(ledger: &Ledger, name: &Name, row: &EgressRow, cluster: &str) -> Exported {
+fn export_egress(ledger: &Ledger, name: &Name, row: &EgressRow, cluster: &str) -> Exported {
     let mut metadata = Metadata::new(name, &row.uid);
     // With revision 0 the seconds are those of the object's own timestamp, else those of its first entry.
     metadata.creation_timestamp = (row.created.revision == 0).then(|| time_of(row.created.seconds));
@@ -157,18 +157,18 @@ fn egress(ledger: &Ledger, name: &Name, row: &EgressRow, cluster: &str) -> Expor
     Exported::Egress(Whole::new(Kind::Egress, metadata, spec, status))
 }
 
-fn external_ip_pool(ledger: &Ledger, id: &PoolId, row: &PoolRow, cluster: &str) -> Exported {
+fn export_external_ip_pool(ledger: &Ledger, id: &PoolId, row: &PoolRow, cluster: &str) -> Exported {
     let status = external_ip_pool_status(ledger, id, row, cluster);
-    let metadata = Metadata::of_pool(ledger.tables(), id, &row.wanted);
+    let metadata = Metadata::from_pool(ledger.tables(), id, &row.wanted);
     Exported::ExternalIpPool(Whole::new(Kind::ExternalIpPool, metadata, external_ip_pool_spec(&row.wanted), status))
 }
 
-fn ip_pool(ledger: &Ledger, id: &PoolId, row: &PoolRow, cluster: &str) -> Exported {
+fn export_ip_pool(ledger: &Ledger, id: &PoolId, row: &PoolRow, cluster: &str) -> Exported {
     let held = pool_entries(ledger, row, None, usize::MAX);
     let status = ip_pool_status(ledger, id, row, cluster, held);
     Exported::IpPool(Whole::new(
         Kind::IpPool,
-        Metadata::of_pool(ledger.tables(), id, &row.wanted),
+        Metadata::from_pool(ledger.tables(), id, &row.wanted),
         ip_pool_spec(&row.wanted),
         status,
     ))

@@ -49,11 +49,17 @@ pub use pool::{
     external_ip_pool_spec, external_ip_pool_status, ip_pool_spec, ip_pool_status, pool_changed, pool_entries,
 };
 pub use realised::{Realisation, Realisations, Realised, TrafficFault, realised_status};
+#[doc(hidden)]
+#[deprecated = "use `LedgerRevision`"]
+pub use reservation::LedgerRevision as ShownRevision;
 pub use reservation::{
-    ReservationStatus, ReservedBlock, RetainedOrdinals, ShownRevision, Times, cut_message, reservation_status,
+    LedgerRevision, ReservationStatus, ReservedBlock, RetainedOrdinals, Times, cut_message, reservation_status,
     shows_reservation,
 };
-pub use selected_pods::{lacks_only_pruned_count, pruned_count, put_selected_pods};
+#[doc(hidden)]
+#[deprecated = "use `differs_only_in_pruned_count`"]
+pub use selected_pods::differs_only_in_pruned_count as lacks_only_pruned_count;
+pub use selected_pods::{differs_only_in_pruned_count, pruned_count, put_selected_pods};
 pub use shape::{
     Condition, EgressAddress, EgressStatus, ExternalIpPoolStatus, Holdfast, IpAddressState, IpPoolStatus, Owner,
     PodOwner, StatefulSetOwner, Usage, time_of,

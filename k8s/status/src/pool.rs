@@ -31,10 +31,10 @@ pub fn pool_entries(ledger: &Ledger, row: &PoolRow, after: Option<IpAddr>, limit
         };
         grants.range((from, Bound::Included(range.last())))
     });
-    held.take(limit).map(|(address, grant)| entry(ledger, address, &grant)).collect()
+    held.take(limit).map(|(address, grant)| build_address_state(ledger, address, &grant)).collect()
 }
 
-fn entry(ledger: &Ledger, address: IpAddr, grant: &GrantRow) -> IpAddressState {
+fn build_address_state(ledger: &Ledger, address: IpAddr, grant: &GrantRow) -> IpAddressState {
     let (phase, owner) = match &grant.holder {
         Holder::Ordinal { id, ordinal, .. } => {
             let pod = ledger.pod_using(address).as_ref().map(pod_owner);
@@ -62,19 +62,19 @@ fn pod_owner(pod: &PodRef) -> PodOwner {
 
 /// `spec` of an IPPool, as it was put.
 pub fn ip_pool_spec(wanted: &PutPool) -> IpPoolSpec {
-    IpPoolSpec { ip_ranges: ranges(wanted), subnet_info: wanted.subnet.as_ref().map(subnet_info) }
+    IpPoolSpec { ip_ranges: to_ip_ranges(wanted), subnet_info: wanted.subnet.as_ref().map(subnet_info) }
 }
 
 /// `spec` of an ExternalIPPool, as it was put.
 pub fn external_ip_pool_spec(wanted: &PutPool) -> ExternalIpPoolSpec {
     ExternalIpPoolSpec {
-        ip_ranges: ranges(wanted),
+        ip_ranges: to_ip_ranges(wanted),
         subnet_info: wanted.subnet.as_ref().map(subnet_info),
-        node_selector: selector(&wanted.node_selector),
+        node_selector: to_label_selector(&wanted.node_selector),
     }
 }
 
-fn ranges(wanted: &PutPool) -> Vec<IpRange> {
+fn to_ip_ranges(wanted: &PutPool) -> Vec<IpRange> {
     let range = |range: &RangeSpec| match range {
         RangeSpec::Cidr(cidr) => IpRange { cidr: Some(cidr.clone()), ..IpRange::default() },
         RangeSpec::StartEnd(start, end) => IpRange { cidr: None, start: Some(start.clone()), end: Some(end.clone()) },
@@ -86,7 +86,7 @@ fn subnet_info(subnet: &Subnet) -> SubnetInfo {
     SubnetInfo { gateway: subnet.gateway.clone(), prefix_length: subnet.prefix_length, vlan: subnet.vlan }
 }
 
-fn selector(selector: &Selector) -> LabelSelector {
+fn to_label_selector(selector: &Selector) -> LabelSelector {
     let requirement = |requirement: &holdfast_statemachine::command::Requirement| LabelSelectorRequirement {
         key: requirement.key.clone(),
         operator: match requirement.operator {
@@ -119,11 +119,11 @@ pub fn ip_pool_status(
 /// `status` of an ExternalIPPool.
 pub fn external_ip_pool_status(ledger: &Ledger, id: &PoolId, row: &PoolRow, cluster: &str) -> ExternalIpPoolStatus {
     let usage = ledger.usage(id).unwrap_or_default();
-    let conditions = conditions(ledger, id, row, usage);
-    ExternalIpPoolStatus { usage: usage.into(), conditions, holdfast: holdfast(ledger, id, row, cluster) }
+    let conditions = build_conditions(ledger, id, row, usage);
+    ExternalIpPoolStatus { usage: usage.into(), conditions, holdfast: build_holdfast_status(ledger, id, row, cluster) }
 }
 
-fn holdfast(ledger: &Ledger, id: &PoolId, row: &PoolRow, cluster: &str) -> Holdfast {
+fn build_holdfast_status(ledger: &Ledger, id: &PoolId, row: &PoolRow, cluster: &str) -> Holdfast {
     Holdfast { cluster: cluster.into(), index: pool_changed(ledger, id, row).index, term: None }
 }
 
@@ -133,7 +133,7 @@ pub fn pool_changed(ledger: &Ledger, id: &PoolId, row: &PoolRow) -> Stamp {
     used.filter(|used| used.revision > row.stamp.revision).unwrap_or(row.stamp)
 }
 
-fn conditions(ledger: &Ledger, id: &PoolId, row: &PoolRow, usage: Usage) -> Vec<Condition> {
+fn build_conditions(ledger: &Ledger, id: &PoolId, row: &PoolRow, usage: Usage) -> Vec<Condition> {
     let changed = pool_changed(ledger, id, row).at;
     let kept = match usage.closed {
         0 => String::new(),

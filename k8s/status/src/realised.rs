@@ -7,7 +7,7 @@ use holdfast_k8s_objects::reasons::{ConditionReason, ConditionType};
 use holdfast_statemachine::row::EgressRow;
 use holdfast_statemachine::{Ledger, Millis, Name};
 
-use super::egress::{allocated, counted, unallocated, unplaced};
+use super::egress::{build_allocated_condition, describe_unallocated, describe_unassigned, format_progress};
 use super::shape::{Condition, EgressAddress, EgressStatus, Holdfast};
 
 /// The most faults that a condition names.
@@ -116,13 +116,13 @@ pub fn realised_status(
             }
             _ => {
                 let withdrawals = realised.get(&ip).map_or(&[][..], |it| &it.withdrawals);
-                why.push([&[unplaced(ledger, ip)], withdrawals].concat().join("; "));
+                why.push([&[describe_unassigned(ledger, ip)], withdrawals].concat().join("; "));
             }
         }
         shown.push(EgressAddress { ip, node });
     }
     let total = row.items.len();
-    why.extend(unallocated(shown.len(), total));
+    why.extend(describe_unallocated(shown.len(), total));
     let carried: Vec<&EgressAddress> = shown.iter().filter(|it| !it.node.is_empty()).collect();
     let at = realised.values().map(|it| it.since).max().unwrap_or(row.stamp.at);
     let assigned = if why.is_empty() {
@@ -130,11 +130,11 @@ pub fn realised_status(
         let message = format!("hosted on Node{} {}", if total == 1 { "" } else { "s" }, nodes.join(", "));
         Condition::new(ConditionType::IPAssigned, true, at, ConditionReason::ASSIGNED, message)
     } else {
-        let message = counted(carried.len() - impaired, total, why.into_iter());
+        let message = format_progress(carried.len() - impaired, total, why.into_iter());
         Condition::new(ConditionType::IPAssigned, false, at, ConditionReason::ASSIGNMENT_ERROR, message)
     };
     let (egress_node, egress_ip) = carried.first().map(|it| (it.node.clone(), it.ip.to_string())).unwrap_or_default();
-    let allocated = (!is_static).then(|| allocated(ledger, row));
+    let allocated = (!is_static).then(|| build_allocated_condition(ledger, row));
     EgressStatus {
         egress_node,
         egress_ip,

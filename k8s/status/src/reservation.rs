@@ -47,7 +47,7 @@ pub struct ReservationStatus {
     /// `Accepted` and `Granted`.
     pub conditions: Vec<Condition>,
     /// The state of the ledger that this shows.
-    pub holdfast: ShownRevision,
+    pub holdfast: LedgerRevision,
 }
 
 /// Consecutive addresses of consecutive ordinals.
@@ -78,7 +78,7 @@ pub struct RetainedOrdinals {
 
 /// A revision of a ledger.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct ShownRevision {
+pub struct LedgerRevision {
     /// The id of the Raft cluster.
     pub cluster: Name,
     /// The ledger's revision when the status was made.
@@ -105,7 +105,7 @@ pub fn reservation_status(
 ) -> ReservationStatus {
     let message = "the StatefulSet's current spec is in effect".to_owned();
     let accepted = Condition::new(ConditionType::Accepted, true, times.now, ConditionReason::IN_FORCE, message);
-    let holdfast = ShownRevision { cluster: cluster.into(), revision: ledger.tables().clock().revision };
+    let holdfast = LedgerRevision { cluster: cluster.into(), revision: ledger.tables().clock().revision };
     let Some(row) = row else {
         let message = "the StatefulSet was never accepted: see the Accepted condition".to_owned();
         let granted = Condition::new(ConditionType::Granted, false, times.now, ConditionReason::NOT_ACCEPTED, message);
@@ -124,8 +124,8 @@ pub fn reservation_status(
     let holdings = ledger.holdings(id);
     let blocks = blocks(&holdings);
     let spec = row.spec.as_ref().filter(|spec| !spec.pools.is_empty());
-    let (phase, mut granted) = phase(ledger, id, row, spec, &holdings, times.waiting_since);
-    let mut addresses = in_one_line(&blocks);
+    let (phase, mut granted) = compute_phase(ledger, id, row, spec, &holdings, times.waiting_since);
+    let mut addresses = summarize_blocks(&blocks);
     if let Some(network) = id.network().map(network_name) {
         if phase != "Granted" {
             granted.message = cut_message(format!("network {network}: {}", granted.message));
@@ -139,10 +139,10 @@ pub fn reservation_status(
         phase,
         replicas: Some(spec.map_or(0, |spec| spec.replicas)),
         addresses,
-        blocks: blocks.iter().take(BLOCKS_MAX).map(|block| listed(id, block)).collect(),
+        blocks: blocks.iter().take(BLOCKS_MAX).map(|block| to_reserved_block(id, block)).collect(),
         block_count: blocks.len(),
         headroom: headroom.join(", "),
-        retained: retained(ledger, id, spec),
+        retained: find_retained_ordinals(ledger, id, spec),
         conditions: vec![accepted, granted],
         holdfast,
     }
@@ -202,7 +202,7 @@ impl ReservationStatus {
     }
 }
 
-fn phase(
+fn compute_phase(
     ledger: &Ledger,
     id: &StatefulSetId,
     row: &ReservationRow,
@@ -248,7 +248,7 @@ fn network_name(label: &str) -> String {
     label.replacen(':', "/", 1)
 }
 
-fn listed(id: &StatefulSetId, block: &Block) -> ReservedBlock {
+fn to_reserved_block(id: &StatefulSetId, block: &Block) -> ReservedBlock {
     ReservedBlock {
         addresses: block.range.to_string(),
         pool: block.pool.name.clone(),
@@ -257,7 +257,7 @@ fn listed(id: &StatefulSetId, block: &Block) -> ReservedBlock {
     }
 }
 
-fn in_one_line(blocks: &[Block]) -> String {
+fn summarize_blocks(blocks: &[Block]) -> String {
     let named: Vec<String> = blocks.iter().take(NAMED_MAX).map(|block| block.range.to_string()).collect();
     let mut line = named.join(", ");
     match blocks.len().saturating_sub(NAMED_MAX) {
@@ -269,7 +269,7 @@ fn in_one_line(blocks: &[Block]) -> String {
 }
 
 /// The ordinals outside the replica range that have a row. One that never had a Pod has none, and is freed at once.
-fn retained(ledger: &Ledger, id: &StatefulSetId, spec: Option<&ReserveSpec>) -> Option<RetainedOrdinals> {
+fn find_retained_ordinals(ledger: &Ledger, id: &StatefulSetId, spec: Option<&ReserveSpec>) -> Option<RetainedOrdinals> {
     let wanted = spec.map_or(0..0, |spec| spec.start..spec.start.saturating_add(spec.replicas));
     let (ordinals, at) = (ledger.tables().ordinals(), |ordinal| (id.clone(), ordinal));
     let rows = ordinals.range(at(0)..at(wanted.start)).chain(ordinals.range(at(wanted.end)..=at(u32::MAX)));
@@ -396,7 +396,10 @@ mod tests {
         apply(&mut ledger, [set(4, "a", &json!({}))]);
         let partial = status(&ledger);
         assert_eq!(brief(&partial)[..4], ["Partial", "10.0.0.10-10.0.0.11", "False", "Exhausted"]);
-        assert_eq!(partial.holdfast, ShownRevision { cluster: "c".into(), revision: ledger.tables().clock().revision });
+        assert_eq!(
+            partial.holdfast,
+            LedgerRevision { cluster: "c".into(), revision: ledger.tables().clock().revision }
+        );
     }
 
     #[test]

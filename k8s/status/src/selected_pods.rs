@@ -20,7 +20,7 @@ pub fn pruned_count(written: &Value, stored: &Value) -> Option<u64> {
 }
 
 /// Whether a status differs only in the count that was pruned from the last write, so that another write is useless.
-pub fn lacks_only_pruned_count(there: &Value, wanted: &Value, pruned: Option<u64>) -> bool {
+pub fn differs_only_in_pruned_count(there: &Value, wanted: &Value, pruned: Option<u64>) -> bool {
     if pruned.is_none() || pruned_count(wanted, there) != pruned {
         return false;
     }

@@ -121,7 +121,7 @@ impl Condition {
         message: String,
     ) -> Condition {
         let status = if holds { "True" } else { "False" };
-        Condition { kind, status, last_transition_time: time(at), reason, message }
+        Condition { kind, status, last_transition_time: format_millis(at), reason, message }
     }
 }
 
@@ -188,7 +188,7 @@ pub struct EgressAddress {
 }
 
 /// A time as Kubernetes writes it, in whole seconds: `2026-11-30T08:00:00Z`.
-fn time(millis: Millis) -> String {
+fn format_millis(millis: Millis) -> String {
     time_of(i64::try_from(millis / 1000).unwrap_or(i64::MAX))
 }
 

@@ -9,15 +9,15 @@ use super::shape::{IpAddressState, IpPoolStatus};
 /// The largest `status` that is written, in bytes of JSON. An API server takes objects of up to 1.5 MiB.
 pub const STATUS_MAX: usize = 1 << 20;
 /// Bytes left for the fields beside the list.
-const REST: usize = 16 << 10;
+const OTHER_FIELDS_BYTES: usize = 16 << 10;
 
 /// Leaves out the entries that do not fit. Addresses in use are kept first, then the lowest. The condition `Ready` says
 /// how many are left out. Returns whether the list is whole.
 ///
 /// Addresses in use go first because antrea-controller, if it takes over the pool, would give away what is not listed.
 pub fn cut_to_size(status: &mut IpPoolStatus, largest: usize) -> Result<bool, serde_json::Error> {
-    let sizes = status.ip_addresses.iter().map(size).collect::<Result<Vec<usize>, _>>()?;
-    let most = largest.saturating_sub(REST);
+    let sizes = status.ip_addresses.iter().map(entry_bytes).collect::<Result<Vec<usize>, _>>()?;
+    let most = largest.saturating_sub(OTHER_FIELDS_BYTES);
     if sizes.iter().sum::<usize>() <= most {
         return Ok(true);
     }
@@ -61,7 +61,7 @@ pub fn left_out(status: &Value) -> u64 {
 }
 
 /// Bytes of an entry in the list, with its comma.
-fn size(entry: &IpAddressState) -> Result<usize, serde_json::Error> {
+fn entry_bytes(entry: &IpAddressState) -> Result<usize, serde_json::Error> {
     Ok(serde_json::to_string(entry)?.len() + 1)
 }
 

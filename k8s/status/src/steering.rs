@@ -11,7 +11,10 @@ pub fn steered(rest: &str, has_gateway: bool, at: Millis) -> Option<Condition> {
     let steering = Some(OpaqueFields::from_text(rest).steering).filter(|it| !it.is_default())?;
     let (reason, message) = if has_gateway {
         let ports = if steering.keeps_ports { "; source-ports=keep" } else { "" };
-        (ConditionReason::IN_FORCE, format!("applies to {}; balance={}{ports}", steering.scope(), steering.balance))
+        (
+            ConditionReason::IN_FORCE,
+            format!("applies to {}; balance={}{ports}", steering.describe_destinations(), steering.balance),
+        )
     } else {
         (
             ConditionReason::NO_GATEWAY,

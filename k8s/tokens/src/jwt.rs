@@ -65,7 +65,7 @@ struct Node {
 
 impl<'a> Jwt<'a> {
     /// Parses a token. `None` if it is not a JWT that names a Node.
-    pub fn read(token: &'a str) -> Option<Jwt<'a>> {
+    pub fn parse(token: &'a str) -> Option<Jwt<'a>> {
         let (signed, signature) = token.rsplit_once('.')?;
         let (header, claims) = signed.split_once('.')?;
         Some(Jwt { signed, signature, header: decode(header)?, claims: decode(claims)? })
@@ -99,7 +99,7 @@ impl<'a> Jwt<'a> {
     }
 
     /// The reason why the audience or validity period rules the token out. The signature is not checked.
-    pub fn refusal(&self, now: Timestamp) -> Option<&'static str> {
+    pub fn rejection_reason(&self, now: Timestamp) -> Option<&'static str> {
         let is_meant = match &self.claims.aud {
             Audience::One(audience) => audience == AUDIENCE,
             Audience::Several(all) => all.iter().any(|audience| audience == AUDIENCE),

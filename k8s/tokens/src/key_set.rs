@@ -9,7 +9,7 @@ use std::path::Path;
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use holdfast_k8s_client::{FailedRequest, answered};
+use holdfast_k8s_client::{FailedRequest, with_timeout};
 use http::Request;
 use kube::Client;
 use ring::error::Unspecified;
@@ -50,9 +50,9 @@ impl KeySet {
         struct Published {
             keys: Vec<serde_json::Value>,
         }
-        let Discovery { issuer } = get(client, "/.well-known/openid-configuration").await?;
+        let Discovery { issuer } = get_json(client, "/.well-known/openid-configuration").await?;
         // The `jwks_uri` of the first answer may name a host outside the cluster.
-        let Published { keys } = get(client, "/openid/v1/jwks").await?;
+        let Published { keys } = get_json(client, "/openid/v1/jwks").await?;
         Ok(KeySet { issuer, keys: keys.into_iter().filter_map(|key| serde_json::from_value(key).ok()).collect() })
     }
 
@@ -89,27 +89,27 @@ impl Key {
 
     /// Verifies a base64 signature of a text.
     pub fn verify(&self, signed: &str, signature: &str) -> Result<(), Unspecified> {
-        let signature = bytes(signature)?;
+        let signature = decode_base64(signature)?;
         match self {
             Key::Rsa { n, e, .. } => {
-                let key = RsaPublicKeyComponents { n: bytes(n)?, e: bytes(e)? };
+                let key = RsaPublicKeyComponents { n: decode_base64(n)?, e: decode_base64(e)? };
                 key.verify(&RSA_PKCS1_2048_8192_SHA256, signed.as_bytes(), &signature)
             }
             Key::Ecdsa { x, y, .. } => {
-                let point = [vec![UNCOMPRESSED], bytes(x)?, bytes(y)?].concat();
+                let point = [vec![UNCOMPRESSED], decode_base64(x)?, decode_base64(y)?].concat();
                 UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, point).verify(signed.as_bytes(), &signature)
             }
         }
     }
 }
 
-fn bytes(text: &str) -> Result<Vec<u8>, Unspecified> {
+fn decode_base64(text: &str) -> Result<Vec<u8>, Unspecified> {
     BASE64_URL_SAFE_NO_PAD.decode(text).map_err(|_| Unspecified)
 }
 
-async fn get<T: DeserializeOwned>(client: &Client, path: &'static str) -> Result<T, FailedRequest> {
+async fn get_json<T: DeserializeOwned>(client: &Client, path: &'static str) -> Result<T, FailedRequest> {
     let request = Request::get(path).body(Vec::new()).expect("the path is a constant");
-    answered(client.request::<T>(request)).await.map_err(|error| error.with_context(path))
+    with_timeout(client.request::<T>(request)).await.map_err(|error| error.with_context(path))
 }
 
 #[cfg(test)]

@@ -22,9 +22,9 @@ use super::user::TokenUser;
 /// The file in the data directory that has the keys.
 const FILE: &str = "token-keys.json";
 /// A key that the API server has withdrawn is still trusted for about this long.
-const REFRESH: Duration = Duration::from_mins(5);
+const REFRESH_INTERVAL: Duration = Duration::from_mins(5);
 /// The minimum interval between two successful fetches. Any client that reaches a replica can name an unknown key.
-const REFRESH_MIN: Duration = Duration::from_secs(10);
+const REFRESH_INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// The maximum number of cached verifications. This is several for each of 5,000 Nodes, and takes less than 4 MiB.
 const VERIFIED_MAX: usize = 32_768;
 
@@ -77,12 +77,12 @@ impl NodeTokens {
 
     /// Verifies a token without I/O. The result is unknown unless it names a Node and a user that passes `is_agent`.
     pub fn check(&self, token: &str, is_agent: impl FnOnce(&TokenUser) -> bool) -> Verdict {
-        let Some(jwt) = Jwt::read(token) else { return Verdict::Unknown };
+        let Some(jwt) = Jwt::parse(token) else { return Verdict::Unknown };
         let user = jwt.user();
         if !is_agent(&user) {
             return Verdict::Unknown;
         }
-        if let Some(why) = jwt.refusal(Timestamp::now()) {
+        if let Some(why) = jwt.rejection_reason(Timestamp::now()) {
             return Verdict::Refused(why);
         }
         let trusted = self.trusted.lock().clone();
@@ -113,8 +113,8 @@ impl NodeTokens {
             match self.refresh_once().await {
                 Ok(()) => {
                     failures = 0;
-                    sleep(REFRESH_MIN).await;
-                    let _ = timeout(REFRESH, self.unknown_key.notified()).await;
+                    sleep(REFRESH_INTERVAL_MIN).await;
+                    let _ = timeout(REFRESH_INTERVAL, self.unknown_key.notified()).await;
                 }
                 Err(why) => {
                     if failures == 0 {
@@ -129,14 +129,14 @@ impl NodeTokens {
 
     async fn refresh_once(&self) -> Result<(), RefreshError> {
         let keys = KeySet::fetch(&self.client).await?;
-        self.trust(&keys);
+        self.set_trusted_keys(&keys);
         let file = self.file.clone();
         let stored = tokio::task::spawn_blocking(move || keys.store(&file)).await;
         let stored = stored.unwrap_or_else(|error| Err(io::Error::other(error)));
         stored.map_err(|source| RefreshError::Store { file: self.file.clone(), source })
     }
 
-    fn trust(&self, keys: &KeySet) {
+    fn set_trusted_keys(&self, keys: &KeySet) {
         let mut trusted = self.trusted.lock();
         if trusted.keys != *keys {
             *trusted = Arc::new(Trusted { keys: keys.clone(), verified: Mutex::default() });
@@ -296,19 +296,19 @@ mod tests {
         let tokens = Arc::new(fixture.start());
         let refreshed = tokens.clone();
         tokio::spawn(async move { refreshed.refresh().await });
-        sleep(REFRESH_MIN / 4).await;
+        sleep(REFRESH_INTERVAL_MIN / 4).await;
         assert_eq!(check(&tokens, &old), accepted());
         fixture.publish(&next);
         for _ in 0..10 {
             assert_eq!(check(&tokens, &new), Verdict::Unknown);
-            sleep(REFRESH_MIN / 40).await;
+            sleep(REFRESH_INTERVAL_MIN / 40).await;
         }
-        sleep(REFRESH_MIN).await;
+        sleep(REFRESH_INTERVAL_MIN).await;
         assert_eq!(fixture.fetches.load(Ordering::Relaxed), 2);
         assert_eq!(check(&tokens, &new), accepted());
         // No token names an unknown key this time.
         fixture.publish(&former);
-        sleep(REFRESH + REFRESH_MIN).await;
+        sleep(REFRESH_INTERVAL + REFRESH_INTERVAL_MIN).await;
         assert_eq!(check(&tokens, &new), Verdict::Unknown);
     }
 }

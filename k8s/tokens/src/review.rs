@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::fmt;
 use std::time::Duration;
 
-use holdfast_k8s_client::{RequestError, answered};
+use holdfast_k8s_client::{RequestError, with_timeout};
 use jiff::Timestamp;
 use k8s_openapi::api::authentication::v1::{TokenReview, TokenReviewSpec};
 use kube::api::PostParams;
@@ -23,24 +23,24 @@ const NODE_UID: &str = "authentication.kubernetes.io/node-uid";
 const POD_UID: &str = "authentication.kubernetes.io/pod-uid";
 
 /// The age at which a cached review is repeated, because the token may have been revoked.
-const ASKED_AGAIN: Duration = Duration::from_mins(10);
-const KNOWN_MAX: usize = 1_024;
+const CACHE_TTL: Duration = Duration::from_mins(10);
+const CACHED_MAX: usize = 1_024;
 /// Any client that reaches a replica can send it tokens.
-const AT_ONCE: usize = 8;
+const CONCURRENT_REVIEWS_MAX: usize = 8;
 
 /// Authenticates tokens with the API server, and caches the results.
 ///
 /// While the API server is unreachable, a cached result is used until the token expires.
 pub struct Tokens {
     client: Client,
-    known: Mutex<HashMap<String, Known>>,
-    questions: Semaphore,
+    known: Mutex<HashMap<String, CachedReview>>,
+    review_permits: Semaphore,
 }
 
 #[derive(Clone)]
-struct Known {
+struct CachedReview {
     user: TokenUser,
-    asked: Instant,
+    reviewed: Instant,
     expires: Timestamp,
 }
 
@@ -62,21 +62,21 @@ enum ReviewError {
 impl Tokens {
     /// Creates an authenticator with an empty cache.
     pub fn new(client: Client) -> Tokens {
-        Tokens { client, known: Mutex::default(), questions: Semaphore::new(AT_ONCE) }
+        Tokens { client, known: Mutex::default(), review_permits: Semaphore::new(CONCURRENT_REVIEWS_MAX) }
     }
 
     /// Authenticates a token. `None` if the API server rejects it; an error if the review fails and nothing is cached.
     pub async fn user(&self, token: &str) -> Result<Option<TokenUser>, String> {
         let known = self.known.lock().get(token).filter(|known| Timestamp::now() < known.expires).cloned();
-        if let Some(known) = known.as_ref().filter(|known| known.asked.elapsed() < ASKED_AGAIN) {
+        if let Some(known) = known.as_ref().filter(|known| known.reviewed.elapsed() < CACHE_TTL) {
             return Ok(Some(known.user.clone()));
         }
-        let asked = Instant::now();
-        let _permit = self.questions.acquire().await.map_err(|error| error.to_string())?;
+        let reviewed = Instant::now();
+        let _permit = self.review_permits.acquire().await.map_err(|error| error.to_string())?;
         match self.review(token).await {
             Ok(Some(user)) => {
-                if let Some(expires) = expiry(token) {
-                    self.remember(token, Known { user: user.clone(), asked, expires });
+                if let Some(expires) = parse_expiry(token) {
+                    self.cache_review(token, CachedReview { user: user.clone(), reviewed, expires });
                 }
                 Ok(Some(user))
             }
@@ -97,7 +97,7 @@ impl Tokens {
         let spec = TokenReviewSpec { token: token.to_owned(), audiences: Some(vec![AUDIENCE.to_owned()]) };
         let review = TokenReview { spec, ..TokenReview::default() };
         let reviews = Api::<TokenReview>::all(self.client.clone());
-        let status = answered(reviews.create(&PostParams::default(), &review)).await?.status.unwrap_or_default();
+        let status = with_timeout(reviews.create(&PostParams::default(), &review)).await?.status.unwrap_or_default();
         // An API server without audience support returns none, and then the token may be intended for any service.
         let is_meant = status.audiences.unwrap_or_default().iter().any(|audience| audience == AUDIENCE);
         if status.authenticated != Some(true) || !is_meant {
@@ -111,11 +111,11 @@ impl Tokens {
         Ok(Some(TokenUser { name, groups: user.groups.unwrap_or_default(), node, node_uid, pod_uid }))
     }
 
-    fn remember(&self, token: &str, known: Known) {
+    fn cache_review(&self, token: &str, known: CachedReview) {
         let mut all = self.known.lock();
         all.insert(token.to_owned(), known);
-        if all.len() > KNOWN_MAX
-            && let Some(oldest) = all.iter().min_by_key(|(_, known)| known.asked).map(|(token, _)| token.clone())
+        if all.len() > CACHED_MAX
+            && let Some(oldest) = all.iter().min_by_key(|(_, known)| known.reviewed).map(|(token, _)| token.clone())
         {
             all.remove(&oldest);
         }
@@ -123,7 +123,7 @@ impl Tokens {
 }
 
 /// Reads the token's `exp` claim. The API server has verified its signature.
-fn expiry(token: &str) -> Option<Timestamp> {
+fn parse_expiry(token: &str) -> Option<Timestamp> {
     #[derive(Deserialize)]
     struct Claims {
         exp: i64,
@@ -149,14 +149,14 @@ mod tests {
     struct Server {
         /// The status of the response. `None`: the API server is unreachable.
         status: Mutex<Option<Value>>,
-        asked: AtomicUsize,
+        reviewed: AtomicUsize,
     }
 
     impl Server {
         fn tokens(self: &Arc<Server>) -> Tokens {
             let server = self.clone();
             let answer = move |_: Request<Body>| {
-                server.asked.fetch_add(1, Ordering::Relaxed);
+                server.reviewed.fetch_add(1, Ordering::Relaxed);
                 let status = server.status.lock().clone();
                 std::future::ready(match status {
                     Some(status) => {
@@ -173,8 +173,8 @@ mod tests {
             *self.status.lock() = status;
         }
 
-        fn asked(&self) -> usize {
-            self.asked.load(Ordering::Relaxed)
+        fn reviewed(&self) -> usize {
+            self.reviewed.load(Ordering::Relaxed)
         }
     }
 
@@ -196,8 +196,8 @@ mod tests {
         for _ in 0..3 {
             assert_eq!(tokens.user(&token).await, Ok(Some(user.clone())));
         }
-        assert_eq!(server.asked(), 1);
-        tokio::time::advance(ASKED_AGAIN).await;
+        assert_eq!(server.reviewed(), 1);
+        tokio::time::advance(CACHE_TTL).await;
         server.say(None);
         assert_eq!(tokens.user(&token).await, Ok(Some(user)), "the API server is away");
         server.say(Some(json!({"authenticated": false})));
@@ -228,7 +228,7 @@ mod tests {
         for _ in 0..2 {
             assert!(tokens.user(&old).await.is_ok_and(|user| user.is_some()), "the API server decides");
         }
-        assert_eq!(server.asked(), 3);
+        assert_eq!(server.reviewed(), 3);
     }
 
     #[tokio::test(start_paused = true)]
@@ -236,12 +236,12 @@ mod tests {
         let server = Arc::new(Server::default());
         let (tokens, token) = (server.tokens(), token(3_600));
         server.say(Some(alice(AUDIENCE)));
-        for number in 0..=KNOWN_MAX {
+        for number in 0..=CACHED_MAX {
             tokens.user(&format!("{token}{number}")).await.expect("the API server answers");
             tokio::time::advance(Duration::from_millis(1)).await;
         }
         server.say(None);
-        assert!(tokens.user(&format!("{token}{KNOWN_MAX}")).await.is_ok());
+        assert!(tokens.user(&format!("{token}{CACHED_MAX}")).await.is_ok());
         assert!(tokens.user(&format!("{token}0")).await.is_err());
     }
 }

@@ -20,7 +20,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use holdfast_k8s_objects::Kind;
 use holdfast_k8s_objects::problem::did_you_mean;
-use holdfast_k8s_objects::spelling::nearest;
+use holdfast_k8s_objects::spelling::closest_match;
 use holdfast_statemachine::address::{self, BadAddress};
 use holdfast_statemachine::command::{Contiguity, Extended, ReserveSpec, Retention, Selector};
 use holdfast_statemachine::{BadSelector, Millis, Name, Range, pool_spec};
@@ -76,9 +76,9 @@ pub const SELECTOR_MAX: usize = 1_024;
 pub const DESTINATIONS_MAX: usize = 128;
 
 /// The prefixes under which every annotation is known: Holdfast's own, and Antrea's for Pod IPAM.
-const KNOWN: [&str; 2] = ["holdfast.dev", "ipam.antrea.io"];
+const KNOWN_PREFIXES: [&str; 2] = ["holdfast.dev", "ipam.antrea.io"];
 /// A prefix of Antrea's that also has annotations which Holdfast does not read.
-const SHARED: &str = "node.antrea.io";
+const SHARED_PREFIX: &str = "node.antrea.io";
 
 /// The location of an annotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,12 +93,12 @@ const POOL_KINDS: &[Site] = &[Site::Object(Kind::IpPool), Site::Object(Kind::Ext
 
 /// The names of all supported annotations.
 pub fn names() -> impl Iterator<Item = &'static str> {
-    READ.into_iter().map(|(name, ..)| name)
+    SUPPORTED.into_iter().map(|(name, ..)| name)
 }
 
 /// Every supported annotation, with its valid locations and their description. Fixed addresses are valid on Pods only
 /// for Antrea's agents, so that they cause no warning in mode `antrea`.
-const READ: [(&str, &[Site], &str); 21] = [
+const SUPPORTED: [(&str, &[Site], &str); 21] = [
     (
         POOLS,
         &[Site::PodTemplate, Site::Object(Kind::Pod), Site::Object(Kind::Namespace)],
@@ -126,36 +126,36 @@ const READ: [(&str, &[Site], &str); 21] = [
     (ALLOWED_POOLS, &[Site::Object(Kind::Namespace)], "Namespaces"),
 ];
 
-fn parts(name: &str) -> Option<(&str, &str)> {
+fn split_prefix(name: &str) -> Option<(&str, &str)> {
     name.split_once('/')
 }
 
 /// Whether any rule reads an annotation of this name, if only to warn that it has no effect.
 pub fn is_read(name: &str) -> bool {
-    parts(name).is_some_and(|(prefix, own_name)| {
-        KNOWN.contains(&prefix) || prefix == SHARED || has_misspelt_prefix(prefix, own_name)
+    split_prefix(name).is_some_and(|(prefix, own_name)| {
+        KNOWN_PREFIXES.contains(&prefix) || prefix == SHARED_PREFIX || has_misspelt_prefix(prefix, own_name)
     })
 }
 
 /// Whether this is a supported annotation with a typo in its prefix. The rest must match exactly, because other
 /// projects may have similar annotations.
 fn has_misspelt_prefix(prefix: &str, own_name: &str) -> bool {
-    let mut known = READ.iter().filter_map(|(known, ..)| parts(known));
-    known.any(|(known, its_name)| its_name == own_name && nearest(prefix, [known]).is_some())
+    let mut known = SUPPORTED.iter().filter_map(|(known, ..)| split_prefix(known));
+    known.any(|(known, its_name)| its_name == own_name && closest_match(prefix, [known]).is_some())
 }
 
 /// The reason why a Holdfast or Antrea annotation has no effect at `site`. `None` if it is valid there, or foreign.
 pub(super) fn why_ignored(name: &str, site: Site) -> Option<String> {
-    if let Some((_, sites, places)) = READ.iter().find(|(known, ..)| *known == name) {
+    if let Some((_, sites, places)) = SUPPORTED.iter().find(|(known, ..)| *known == name) {
         return (!sites.contains(&site)).then(|| format!("has no effect here: it applies only to {places}"));
     }
-    let (prefix, own_name) = parts(name).filter(|_| is_read(name))?;
+    let (prefix, own_name) = split_prefix(name).filter(|_| is_read(name))?;
     // Compare without the prefix, which may be the misspelt part.
-    let without_prefix = |known: &'static str| parts(known).map_or(known, |(_, own_name)| own_name);
-    let resembled = nearest(own_name, READ.iter().map(|(known, ..)| without_prefix(known)));
-    let meant = READ.iter().map(|(known, ..)| *known).find(|known| Some(without_prefix(known)) == resembled);
+    let without_prefix = |known: &'static str| split_prefix(known).map_or(known, |(_, own_name)| own_name);
+    let resembled = closest_match(own_name, SUPPORTED.iter().map(|(known, ..)| without_prefix(known)));
+    let meant = SUPPORTED.iter().map(|(known, ..)| *known).find(|known| Some(without_prefix(known)) == resembled);
     // An annotation of a shared prefix is misspelt only if it resembles one that is read.
-    let is_misspelt = KNOWN.contains(&prefix) || meant.is_some();
+    let is_misspelt = KNOWN_PREFIXES.contains(&prefix) || meant.is_some();
     is_misspelt.then(|| format!("is not a known annotation{}", did_you_mean(meant)))
 }
 
@@ -179,7 +179,7 @@ impl Fault {
 }
 
 /// The path of an annotation below `metadata` or a template's.
-pub(super) fn field(at: &str, key: &str) -> String {
+pub(super) fn field_path(at: &str, key: &str) -> String {
     format!("{at}.annotations[{key}]")
 }
 
@@ -191,14 +191,14 @@ pub fn is_object_name(name: &str) -> bool {
     name.len() <= 253 && name.split('.').all(label)
 }
 
-pub(super) fn items(value: &str) -> impl Iterator<Item = &str> {
+pub(super) fn split_list(value: &str) -> impl Iterator<Item = &str> {
     value.split(',').map(str::trim).filter(|item| !item.is_empty())
 }
 
 /// Rejects a list that exceeds the ledger's limit.
-pub(super) fn short<T>(list: Vec<T>, most: usize) -> Result<Vec<T>, Fault> {
-    let is_short = list.len() <= most;
-    if is_short { Ok(list) } else { Err(Fault::new(&format!("{} items", list.len()), format!("at most {most}"))) }
+pub(super) fn check_length<T>(list: Vec<T>, max: usize) -> Result<Vec<T>, Fault> {
+    let is_short = list.len() <= max;
+    if is_short { Ok(list) } else { Err(Fault::new(&format!("{} items", list.len()), format!("at most {max}"))) }
 }
 
 /// Parses [`POOLS`]: a list of pool names without duplicates.
@@ -213,7 +213,10 @@ pub fn pools(value: &str) -> Result<Vec<Name>, Fault> {
         }
         Ok(item.into())
     };
-    items(value).map(name).collect::<Result<Vec<Name>, Fault>>().and_then(|names| short(names, ReserveSpec::POOLS_MAX))
+    split_list(value)
+        .map(name)
+        .collect::<Result<Vec<Name>, Fault>>()
+        .and_then(|names| check_length(names, ReserveSpec::POOLS_MAX))
 }
 
 /// Parses [`FIXED`]: a list of addresses without duplicates.
@@ -232,8 +235,8 @@ pub fn fixed(value: &str) -> Result<Vec<IpAddr>, Fault> {
         }
         Ok(address)
     };
-    let addresses = items(value).map(address).collect::<Result<Vec<IpAddr>, Fault>>()?;
-    short(addresses, ReserveSpec::FIXED_MAX)
+    let addresses = split_list(value).map(address).collect::<Result<Vec<IpAddr>, Fault>>()?;
+    check_length(addresses, ReserveSpec::FIXED_MAX)
 }
 
 /// Parses [`EXCLUDE`]: a list of addresses, CIDRs and `FIRST-LAST` ranges. A CIDR means all of its addresses.
@@ -254,14 +257,14 @@ pub fn exclude(value: &str) -> Result<Vec<Range>, Fault> {
         let ascending = "a range of one IP family, with the lower address first";
         Range::new(end(first)?, end(last)?).ok_or_else(|| Fault::new(item, ascending))
     };
-    short(items(value).map(range).collect::<Result<Vec<Range>, Fault>>()?, Extended::EXCLUDE_MAX)
+    check_length(split_list(value).map(range).collect::<Result<Vec<Range>, Fault>>()?, Extended::EXCLUDE_MAX)
 }
 
 /// Parses [`HEADROOM`].
 pub fn headroom(value: &str) -> Result<u32, Fault> {
-    let most = ReserveSpec::HEADROOM_MAX;
-    let number = value.parse().ok().filter(|number| *number <= most);
-    number.ok_or_else(|| Fault::new(value, format!("an integer from 0 to {most}")))
+    let max = ReserveSpec::HEADROOM_MAX;
+    let number = value.parse().ok().filter(|number| *number <= max);
+    number.ok_or_else(|| Fault::new(value, format!("an integer from 0 to {max}")))
 }
 
 /// Parses [`CONTIGUOUS`].
@@ -278,7 +281,7 @@ pub fn when_scaled(value: &str) -> Result<Retention, Fault> {
     match value {
         "retain" => Ok(Retention::Retain),
         "release" => Ok(Retention::Release),
-        _ => after(value, "retain, release or "),
+        _ => parse_delayed_release(value, "retain, release or "),
     }
 }
 
@@ -286,11 +289,11 @@ pub fn when_scaled(value: &str) -> Result<Retention, Fault> {
 pub fn when_deleted(value: &str) -> Result<Retention, Fault> {
     match value {
         "release" => Ok(Retention::Release),
-        _ => after(value, "release or "),
+        _ => parse_delayed_release(value, "release or "),
     }
 }
 
-fn after(value: &str, else_allowed: &str) -> Result<Retention, Fault> {
+fn parse_delayed_release(value: &str, else_allowed: &str) -> Result<Retention, Fault> {
     let millis = duration::parse(value);
     millis.map(Retention::After).ok_or_else(|| Fault::new(value, format!("{else_allowed}{}", duration::ALLOWED)))
 }

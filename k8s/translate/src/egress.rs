@@ -13,7 +13,7 @@ use holdfast_statemachine::row::EgressItemRow;
 use holdfast_statemachine::{Name, Tables, address};
 
 use super::annotations;
-use super::steering::steering;
+use super::steering::parse_steering;
 use super::translated::Warning;
 use super::uid::uid;
 use super::validation::Diagnostics;
@@ -26,14 +26,14 @@ const ITEMS_MAX: usize = 16;
 /// - Plural: `egressIPs[i]` belongs to `externalIPPools[i]`. Holdfast chooses an address that is `""` or missing.
 ///
 /// An address without a pool is static: somebody else puts it on a Node.
-pub(super) fn egress(egress: &Egress, diagnostics: &mut Diagnostics) -> PutEgress {
+pub(super) fn translate_egress(egress: &Egress, diagnostics: &mut Diagnostics) -> PutEgress {
     let (metadata, spec) = (&egress.metadata, &egress.spec);
     let plural = !spec.egress_ips.is_empty() || !spec.external_ip_pools.is_empty();
     let items = if plural { plural_items(spec, diagnostics) } else { singular_items(spec, diagnostics) };
-    selectors(&spec.applied_to, diagnostics);
+    parse_selectors(&spec.applied_to, diagnostics);
     check_static_node(egress, &items, diagnostics);
     let (applied_to, bandwidth) = (spec.applied_to.clone(), spec.bandwidth.clone());
-    let steering = steering(&metadata.annotations, diagnostics);
+    let steering = parse_steering(&metadata.annotations, diagnostics);
     let static_node = metadata.annotations.get(annotations::STATIC_NODE).cloned();
     let rest = OpaqueFields { applied_to, bandwidth, steering, static_node }.to_text();
     if rest.len() > PutEgress::REST_MAX {
@@ -41,7 +41,7 @@ pub(super) fn egress(egress: &Egress, diagnostics: &mut Diagnostics) -> PutEgres
             "appliedTo, bandwidth and destinations together must not exceed {} bytes of JSON",
             PutEgress::REST_MAX
         );
-        diagnostics.refuse("spec.appliedTo", &rest, allowed);
+        diagnostics.reject_field("spec.appliedTo", &rest, allowed);
     }
     PutEgress {
         name: metadata.name.clone(),
@@ -55,7 +55,7 @@ pub(super) fn egress(egress: &Egress, diagnostics: &mut Diagnostics) -> PutEgres
 
 fn check_static_node(egress: &Egress, items: &[EgressItem], diagnostics: &mut Diagnostics) {
     let Some(node) = egress.metadata.annotations.get(annotations::STATIC_NODE) else { return };
-    let field = annotations::field("metadata", annotations::STATIC_NODE);
+    let field = annotations::field_path("metadata", annotations::STATIC_NODE);
     if items.iter().any(|item| item.pool.is_some()) {
         let text = format!("{field} has no effect here: it applies only to Egresses without an ExternalIPPool");
         diagnostics.warn(EventReason::AnnotationIgnored, text);
@@ -66,42 +66,45 @@ fn check_static_node(egress: &Egress, items: &[EgressItem], diagnostics: &mut Di
 }
 
 /// The selectors of Namespaces and of Pods. As with Antrea, one that is missing matches everything, unless both are.
-fn selectors(applied_to: &AppliedTo, diagnostics: &mut Diagnostics) -> Option<(Selector, Selector)> {
+fn parse_selectors(applied_to: &AppliedTo, diagnostics: &mut Diagnostics) -> Option<(Selector, Selector)> {
     let AppliedTo { pod_selector, namespace_selector } = applied_to;
-    let pods = pod_selector.as_ref().map(|it| diagnostics.selector("spec.appliedTo.podSelector", it));
-    let namespaces = namespace_selector.as_ref().map(|it| diagnostics.selector("spec.appliedTo.namespaceSelector", it));
+    let pods = pod_selector.as_ref().map(|it| diagnostics.parse_selector("spec.appliedTo.podSelector", it));
+    let namespaces =
+        namespace_selector.as_ref().map(|it| diagnostics.parse_selector("spec.appliedTo.namespaceSelector", it));
     (pods.is_some() || namespaces.is_some()).then(|| (namespaces.unwrap_or_default(), pods.unwrap_or_default()))
 }
 
 /// The Namespace selector and the Pod selector of an Egress. `None` if it has no selector or an invalid one.
-pub fn selects(name: &Name, applied_to: &AppliedTo) -> Option<(Selector, Selector)> {
-    let mut diagnostics = Diagnostics::new(reference(name));
-    let both = selectors(applied_to, &mut diagnostics);
+pub fn egress_selectors(name: &Name, applied_to: &AppliedTo) -> Option<(Selector, Selector)> {
+    let mut diagnostics = Diagnostics::new(egress_ref(name));
+    let both = parse_selectors(applied_to, &mut diagnostics);
     diagnostics.finish(None).ok().and(both)
 }
 
 /// Parses the valid steering annotations of an Egress, and returns whether all of them are valid.
-pub fn readable_steering(egress: &Egress) -> (Steering, bool) {
-    let mut diagnostics = Diagnostics::new(reference(&egress.metadata.name));
-    let readable = steering(&egress.metadata.annotations, &mut diagnostics);
+pub fn parse_steering_leniently(egress: &Egress) -> (Steering, bool) {
+    let mut diagnostics = Diagnostics::new(egress_ref(&egress.metadata.name));
+    let readable = parse_steering(&egress.metadata.annotations, &mut diagnostics);
     (readable, diagnostics.finish(None).is_ok())
 }
 
-fn reference(name: &Name) -> ObjectRef {
+fn egress_ref(name: &Name) -> ObjectRef {
     ObjectRef { kind: Kind::Egress.name().into(), namespace: None, name: name.clone() }
 }
 
-fn address(field: &str, text: &str, diagnostics: &mut Diagnostics) -> Option<IpAddr> {
+fn parse_address(field: &str, text: &str, diagnostics: &mut Diagnostics) -> Option<IpAddr> {
     let read = address::parse(text);
-    read.map_err(|bad| diagnostics.refuse(field, text, bad.to_string())).ok()
+    read.map_err(|bad| diagnostics.reject_field(field, text, bad.to_string())).ok()
 }
 
 fn singular_items(spec: &EgressSpec, diagnostics: &mut Diagnostics) -> Vec<EgressItem> {
     let pool = spec.external_ip_pool.clone().filter(|pool| !pool.is_empty());
-    let address = spec.egress_ip.as_ref().and_then(|text| address("spec.egressIP", text, diagnostics));
+    let address = spec.egress_ip.as_ref().and_then(|text| parse_address("spec.egressIP", text, diagnostics));
     if pool.is_none() && spec.egress_ip.is_none() {
-        diagnostics
-            .missing("spec.egressIP", "one of egressIP, externalIPPool, egressIPs and externalIPPools is required");
+        diagnostics.reject_missing_field(
+            "spec.egressIP",
+            "one of egressIP, externalIPPool, egressIPs and externalIPPools is required",
+        );
     }
     vec![EgressItem { pool, address }]
 }
@@ -109,50 +112,50 @@ fn singular_items(spec: &EgressSpec, diagnostics: &mut Diagnostics) -> Vec<Egres
 fn plural_items(spec: &EgressSpec, diagnostics: &mut Diagnostics) -> Vec<EgressItem> {
     for (field, held) in [("spec.egressIP", &spec.egress_ip), ("spec.externalIPPool", &spec.external_ip_pool)] {
         if let Some(held) = held {
-            diagnostics.refuse(field, held, "must not be set together with egressIPs or externalIPPools");
+            diagnostics.reject_field(field, held, "must not be set together with egressIPs or externalIPPools");
         }
     }
     let (ips, pools) = (&spec.egress_ips, &spec.external_ip_pools);
     if pools.is_empty() {
         let items = ips.iter().enumerate().map(|(i, text)| EgressItem {
             pool: None,
-            address: address(&format!("spec.egressIPs[{i}]"), text, diagnostics),
+            address: parse_address(&format!("spec.egressIPs[{i}]"), text, diagnostics),
         });
         let items: Vec<_> = items.collect();
-        bounded("spec.egressIPs", &items, diagnostics);
+        validate_items("spec.egressIPs", &items, diagnostics);
         return items;
     }
     if let Some(text) = ips.get(pools.len()) {
         let allowed = format!("at most one address for each of the {} externalIPPools", pools.len());
-        diagnostics.refuse(format!("spec.egressIPs[{}]", pools.len()), text, allowed);
+        diagnostics.reject_field(format!("spec.egressIPs[{}]", pools.len()), text, allowed);
     }
     let mut items = Vec::new();
     let mut seen = BTreeSet::<&Name>::new();
     for (i, pool) in pools.iter().enumerate() {
         let field = format!("spec.externalIPPools[{i}]");
         if pool.is_empty() {
-            diagnostics.refuse(field, pool, "the name of an ExternalIPPool");
+            diagnostics.reject_field(field, pool, "the name of an ExternalIPPool");
         } else if !seen.insert(pool) {
-            diagnostics.refuse(field, pool, "each pool may be listed only once");
+            diagnostics.reject_field(field, pool, "each pool may be listed only once");
         }
         let text = ips.get(i).filter(|text| !text.is_empty());
-        let address = text.and_then(|text| address(&format!("spec.egressIPs[{i}]"), text, diagnostics));
+        let address = text.and_then(|text| parse_address(&format!("spec.egressIPs[{i}]"), text, diagnostics));
         items.push(EgressItem { pool: Some(pool.clone()), address });
     }
-    bounded("spec.externalIPPools", &items, diagnostics);
+    validate_items("spec.externalIPPools", &items, diagnostics);
     items
 }
 
-fn bounded(field: &str, items: &[EgressItem], diagnostics: &mut Diagnostics) {
+fn validate_items(field: &str, items: &[EgressItem], diagnostics: &mut Diagnostics) {
     if items.len() > ITEMS_MAX {
-        diagnostics.refuse(field, &format!("{} items", items.len()), format!("at most {ITEMS_MAX} items"));
+        diagnostics.reject_field(field, &format!("{} items", items.len()), format!("at most {ITEMS_MAX} items"));
     }
     let mut seen = BTreeSet::new();
     for (i, item) in items.iter().enumerate() {
         if let Some(address) = item.address
             && !seen.insert(address)
         {
-            diagnostics.refuse(
+            diagnostics.reject_field(
                 format!("spec.egressIPs[{i}]"),
                 &address.to_string(),
                 "each address may be listed only once",
@@ -166,8 +169,8 @@ fn named_addresses(put: &PutEgress) -> impl Iterator<Item = (IpAddr, bool)> {
     put.items.iter().filter_map(|item| Some((item.address?, item.pool.is_none())))
 }
 
-fn shared(put: &PutEgress, (address, is_static): (IpAddr, bool), other: &Name) -> Warning {
-    let object = reference(&put.name);
+fn shared_ip_warning(put: &PutEgress, (address, is_static): (IpAddr, bool), other: &Name) -> Warning {
+    let object = egress_ref(&put.name);
     let text = if is_static {
         format!("static IP {address} is also used by Egress {other}; both Egresses keep it")
     } else {
@@ -178,7 +181,7 @@ fn shared(put: &PutEgress, (address, is_static): (IpAddr, bool), other: &Name) -
 
 /// Warns of each address that an earlier Egress in the list also has, if it is static in either. If both take it from a
 /// pool, the ledger grants it to only one.
-pub(super) fn shared_among<'a>(egresses: impl Iterator<Item = &'a PutEgress>) -> Vec<Warning> {
+pub(super) fn warn_of_shared_ips<'a>(egresses: impl Iterator<Item = &'a PutEgress>) -> Vec<Warning> {
     let mut first: BTreeMap<IpAddr, (&Name, bool)> = BTreeMap::new();
     let mut warnings = Vec::new();
     for put in egresses {
@@ -187,7 +190,7 @@ pub(super) fn shared_among<'a>(egresses: impl Iterator<Item = &'a PutEgress>) ->
                 Entry::Occupied(other) => {
                     let (other, other_is_static) = *other.get();
                     if is_static || other_is_static {
-                        warnings.push(shared(put, (address, is_static), other));
+                        warnings.push(shared_ip_warning(put, (address, is_static), other));
                     }
                 }
                 Entry::Vacant(place) => drop(place.insert((&put.name, is_static))),
@@ -207,5 +210,5 @@ pub fn shared_with(tables: &Tables, put: &PutEgress) -> Vec<Warning> {
         let mut others = tables.egresses().iter().filter(|(name, _)| **name != put.name);
         others.find(|(_, row)| row.items.iter().any(has)).map(|(name, _)| name)
     };
-    named_addresses(put).filter_map(|named| Some(shared(put, named, other(named)?))).collect()
+    named_addresses(put).filter_map(|named| Some(shared_ip_warning(put, named, other(named)?))).collect()
 }

@@ -35,11 +35,23 @@ use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{Action, Command, Name, PoolId, PoolKind, Source, Tables};
 
 pub use accepted::Accepted;
-pub use egress::{readable_steering, selects as egress_selectors, shared_with};
-pub use networks::Surroundings;
+pub use egress::{egress_selectors, parse_steering_leniently, shared_with};
+pub use networks::ObjectLookup;
+#[doc(hidden)]
+#[deprecated = "use `ObjectLookup`"]
+pub use networks::ObjectLookup as Surroundings;
+#[doc(hidden)]
+#[deprecated = "use `PodRequest`"]
+pub use pod::PodRequest as PodWish;
+#[doc(hidden)]
+#[deprecated = "use `pod_request`"]
+pub use pod::pod_request as pod_wish;
+#[doc(hidden)]
+#[deprecated = "use `pod_request_with_networks`"]
+pub use pod::pod_request_with_networks as pod_wish_among;
 pub use pod::{
-    PodWish, Remains, asks_for, find_ordinal, is_gone as pod_is_gone, member, named_and_used, names_others, remains,
-    wish as pod_wish, wish_among as pod_wish_among,
+    PodRequest, Remains, find_ordinal, is_gone as pod_is_gone, member, named_and_used, names_others, pod_request,
+    pod_request_with_networks, remains, requests_address,
 };
 pub use pool::check_range_count;
 pub use stateful_set::served_networks;
@@ -52,14 +64,14 @@ use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_k8s_objects::steering::Balance;
 use holdfast_k8s_objects::{LabelSelector, Namespace, Object, ObjectRef};
 
-use networks::Reapplied;
+use networks::ManifestLookup;
 use uid::uid;
 use validation::Diagnostics;
 
 /// Validates the label selector at this path of an object that the ledger does not record.
-pub fn selector(object: ObjectRef, at: &str, written: &LabelSelector) -> Result<Selector, Vec<FieldProblem>> {
+pub fn parse_selector(object: ObjectRef, at: &str, written: &LabelSelector) -> Result<Selector, Vec<FieldProblem>> {
     let mut diagnostics = Diagnostics::new(object);
-    let selector = diagnostics.selector(at, written);
+    let selector = diagnostics.parse_selector(at, written);
     diagnostics.finish(None).map(|_| selector)
 }
 
@@ -76,14 +88,14 @@ pub struct Plan {
 
 impl Plan {
     /// Leaves a known StatefulSet as it is if a misspelt annotation may hide its pools. Returns whether it does.
-    fn keep_misspelt(&mut self, object: &Object, namespace: Option<&Namespace>, around: &Reapplied) -> bool {
+    fn keep_misspelt(&mut self, object: &Object, namespace: Option<&Namespace>, lookup: &ManifestLookup) -> bool {
         let Object::StatefulSet(set) = object else { return false };
-        let id = stateful_set::id_of(&set.metadata);
+        let id = stateful_set::stateful_set_id(&set.metadata);
         let mut annotations =
             namespace.map(|it| &it.metadata.annotations).into_iter().chain([&set.spec.template.metadata.annotations]);
-        let misspelt = annotations.find_map(networks::find_misspelt_key).filter(|_| around.reserved.contains(&id));
+        let misspelt = annotations.find_map(networks::find_misspelt_key).filter(|_| lookup.reserved.contains(&id));
         let Some((key, meant)) = misspelt else { return false };
-        let on_networks = around.reserved.range(id.on_network("")..).take_while(|of| id.includes(of));
+        let on_networks = lookup.reserved.range(id.on_network("")..).take_while(|of| id.includes(of));
         let declare = |id: &StatefulSetId| (ObjectId::Reservation(id.clone()), uid(object.kind(), &set.metadata));
         self.declared.extend(on_networks.chain([&id]).map(declare));
         let text = format!("it is left as it is, because of the annotation {key}: did you mean {meant}?");
@@ -92,12 +104,12 @@ impl Plan {
     }
 
     /// Keeps declaring a StatefulSet's reservations that an invalid network may hide. Returns whether it has any.
-    fn keep_reservations(&mut self, object: &Object, namespace: Option<&Namespace>, around: &Reapplied) -> bool {
+    fn keep_reservations(&mut self, object: &Object, namespace: Option<&Namespace>, lookup: &ManifestLookup) -> bool {
         let Object::StatefulSet(set) = object else { return false };
-        let (id, uid) = (stateful_set::id_of(&set.metadata), uid(object.kind(), &set.metadata));
+        let (id, uid) = (stateful_set::stateful_set_id(&set.metadata), uid(object.kind(), &set.metadata));
         let (layout, count) =
-            (LazyCell::new(|| stateful_set::layout_of(object, namespace, around)), self.declared.len());
-        let on_networks = around.reserved.range(id.on_network("")..).take_while(|of| id.includes(of));
+            (LazyCell::new(|| stateful_set::object_layout(object, namespace, lookup)), self.declared.len());
+        let on_networks = lookup.reserved.range(id.on_network("")..).take_while(|of| id.includes(of));
         for kept in on_networks.filter(|it| layout.keeps_reservation(it)) {
             if self.declared.insert(ObjectId::Reservation(kept.clone()), uid.clone()).is_none() {
                 let text = format!("the block of {kept} is kept as it is, until all of its networks can be read");
@@ -131,7 +143,7 @@ pub fn translate_among(
     accepted: Accepted,
     object: &Object,
     namespace: Option<&Namespace>,
-    around: &dyn Surroundings,
+    lookup: &dyn ObjectLookup,
 ) -> Result<Translated, Vec<FieldProblem>> {
     let mut diagnostics = Diagnostics::new(object.reference());
     diagnostics.check_names(object);
@@ -144,26 +156,36 @@ pub fn translate_among(
         }
         Object::Network(_) => None,
         Object::IpPool(pool) => {
-            diagnostics.option(&pool.metadata.annotations, annotations::IMPORT, annotations::strict, None, "false");
-            Some(Action::PutPool(pool::ip_pool(pool, accepted.tenants, &mut diagnostics)))
+            diagnostics.parse_or_fallback(
+                &pool.metadata.annotations,
+                annotations::IMPORT,
+                annotations::strict,
+                None,
+                "false",
+            );
+            Some(Action::PutPool(pool::translate_ip_pool(pool, accepted.tenants, &mut diagnostics)))
         }
-        Object::ExternalIpPool(pool) => Some(Action::PutPool(pool::external_ip_pool(pool, &mut diagnostics))),
-        Object::Node(node) => Some(Action::PutNode(node::node(node, &mut diagnostics))),
-        Object::Pod(pod) => pod::pod(pod, namespace, around, &mut diagnostics),
-        Object::StatefulSet(set) => {
-            Some(Action::Reserve(stateful_set::reserve(set, namespace, &accepted, around, &mut diagnostics)))
-        }
-        Object::Egress(egress) => Some(Action::PutEgress(egress::egress(egress, &mut diagnostics))),
+        Object::ExternalIpPool(pool) => Some(Action::PutPool(pool::translate_external_ip_pool(pool, &mut diagnostics))),
+        Object::Node(node) => Some(Action::PutNode(node::translate_node(node, &mut diagnostics))),
+        Object::Pod(pod) => pod::translate_pod(pod, namespace, lookup, &mut diagnostics),
+        Object::StatefulSet(set) => Some(Action::Reserve(stateful_set::translate_stateful_set(
+            set,
+            namespace,
+            &accepted,
+            lookup,
+            &mut diagnostics,
+        ))),
+        Object::Egress(egress) => Some(Action::PutEgress(egress::translate_egress(egress, &mut diagnostics))),
     };
     let mut extension = Extension::default();
     match (object, &action) {
         (_, Some(Action::PutPool(put))) => {
-            extension.exclude = pool::exclude(object.metadata(), put, excluded, &mut diagnostics);
+            extension.exclude = pool::parse_exclusions(object.metadata(), put, excluded, &mut diagnostics);
         }
-        (Object::Node(node), _) => extension.addresses = node::addresses(node),
+        (Object::Node(node), _) => extension.addresses = node::node_ips(node),
         (Object::Egress(egress), Some(Action::PutEgress(put))) => {
-            let steering = readable_steering(egress).0;
-            steering::check_families(&steering, put, around, &mut diagnostics);
+            let steering = parse_steering_leniently(egress).0;
+            steering::check_families(&steering, put, lookup, &mut diagnostics);
             extension.is_zonal = steering.balance == Balance::Zone;
         }
         _ => {}
@@ -208,55 +230,57 @@ pub fn plan_over<'a>(
         })
         .collect();
     let key = |ObjectRef { namespace, name, .. }, kind| Key { kind, namespace: namespace.unwrap_or_default(), name };
-    let around =
-        Reapplied { objects: objects.iter().map(|it| (key(it.reference(), it.kind()), *it)).collect(), reserved };
+    let lookup =
+        ManifestLookup { objects: objects.iter().map(|it| (key(it.reference(), it.kind()), *it)).collect(), reserved };
     let mut plan = Plan::default();
     let mut problems = BTreeSet::new();
     let mut named = BTreeMap::new();
     for object in objects {
         let namespace = namespaces.get(&object.metadata().namespace()).copied();
         problems.extend(pool::check_range_count(object));
-        if plan.keep_misspelt(object, namespace, &around) {
+        if plan.keep_misspelt(object, namespace, &lookup) {
             continue;
         }
-        match translate_among(Accepted::default(), object, namespace, &around) {
+        match translate_among(Accepted::default(), object, namespace, &lookup) {
             Ok(Translated { action, further, extension, warnings, .. }) => {
                 for action in &further {
                     if let Action::Reserve(reserve) = action {
                         plan.declared.insert(ObjectId::Reservation(reserve.id.clone()), reserve.uid.clone());
                     }
                 }
-                let has_kept = plan.keep_reservations(object, namespace, &around);
+                let has_kept = plan.keep_reservations(object, namespace, &lookup);
                 // A fixed address may belong to the network that cannot be read.
                 let is_unclear =
                     |it: &Action| has_kept && matches!(it, Action::Reserve(it) if !it.spec.fixed.is_empty());
                 let command = |action| Command { source: source.clone(), only_in_term, action };
                 let actions = action.map(|action| extension.of(action)).into_iter().chain(further);
                 for action in actions.filter(|it| !is_unclear(it)) {
-                    named.extend(pod::only_named(object).map(|addresses| (plan.commands.len(), addresses)));
+                    named.extend(
+                        pod::unreported_fixed_addresses(object).map(|addresses| (plan.commands.len(), addresses)),
+                    );
                     plan.commands.push(command(action));
                 }
                 plan.warnings.extend(warnings);
-                plan.warnings.extend(pod::unread_addresses(object));
+                plan.warnings.extend(pod::warn_of_ignored_addresses(object));
                 plan.warnings.extend(pool::warn_of_import(object));
                 plan.declared.extend(declared(object));
             }
             Err(found) => problems.extend(found),
         }
     }
-    plan.commands = pods_after_their_templates(plan.commands, &named);
+    plan.commands = order_pods_after_templates(plan.commands, &named);
     let egresses = plan.commands.iter().filter_map(|command| match &command.action {
         Action::PutEgress(put) | Action::Extended(Extended::ZonalEgress(put)) => Some(put),
         _ => None,
     });
-    plan.warnings.extend(egress::shared_among(egresses));
+    plan.warnings.extend(egress::warn_of_shared_ips(egresses));
     if problems.is_empty() { Ok(plan) } else { Err(problems.into_iter().collect()) }
 }
 
 /// Moves a Pod after the StatefulSets if it was created with its StatefulSet's current fixed addresses. If it were
 /// bound first, it would seem to use the address that its ordinal gives up next (R7.8). `named` has the fixed addresses
 /// of Pods by the index of their commands.
-fn pods_after_their_templates(commands: Vec<Command>, named: &BTreeMap<usize, Vec<IpAddr>>) -> Vec<Command> {
+fn order_pods_after_templates(commands: Vec<Command>, named: &BTreeMap<usize, Vec<IpAddr>>) -> Vec<Command> {
     let specs: BTreeMap<&StatefulSetId, &ReserveSpec> = commands
         .iter()
         .filter_map(|command| match &command.action {

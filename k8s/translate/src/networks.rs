@@ -10,7 +10,7 @@ use holdfast_cni::Ipam;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::network::{DEFAULT_NETWORK, IPAM_TYPE, NETWORK_STATUS, NETWORKS, Selection, main_plugin};
 use holdfast_k8s_objects::reasons::EventReason;
-use holdfast_k8s_objects::spelling::nearest;
+use holdfast_k8s_objects::spelling::closest_match;
 use holdfast_k8s_objects::{IpPool, Kind, Object, ObjectMeta};
 use holdfast_statemachine::command::StatefulSetId;
 use holdfast_statemachine::{Family, Mode, Name, Range, address, pool_spec};
@@ -23,7 +23,7 @@ use super::{annotations, pool};
 const NETWORKS_MAX: usize = 16;
 
 /// A lookup of the other objects on which the translation of a StatefulSet or a Pod depends.
-pub trait Surroundings {
+pub trait ObjectLookup {
     /// Looks up a network, a pool or a StatefulSet.
     fn object(&self, key: &Key) -> Option<Object>;
 
@@ -37,7 +37,7 @@ pub trait Surroundings {
 }
 
 /// No other objects.
-impl Surroundings for () {
+impl ObjectLookup for () {
     fn object(&self, _: &Key) -> Option<Object> {
         None
     }
@@ -48,7 +48,7 @@ impl Surroundings for () {
 }
 
 /// The objects of manifests.
-impl Surroundings for BTreeMap<Key, &Object> {
+impl ObjectLookup for BTreeMap<Key, &Object> {
     fn object(&self, key: &Key) -> Option<Object> {
         self.get(key).map(|object| (*object).clone())
     }
@@ -59,12 +59,12 @@ impl Surroundings for BTreeMap<Key, &Object> {
 }
 
 /// The objects of manifests, and the reservations that earlier manifests have declared.
-pub(super) struct Reapplied<'a> {
+pub(super) struct ManifestLookup<'a> {
     pub objects: BTreeMap<Key, &'a Object>,
     pub reserved: &'a BTreeSet<StatefulSetId>,
 }
 
-impl Surroundings for Reapplied<'_> {
+impl ObjectLookup for ManifestLookup<'_> {
     fn object(&self, key: &Key) -> Option<Object> {
         self.objects.object(key)
     }
@@ -89,7 +89,7 @@ enum NetworkIpam {
 
 /// A network with a reservation of its own.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Joined {
+pub(super) struct ReservedNetwork {
     /// `NAME`, or `NAMESPACE:NAME` in another namespace. `@INTERFACE` follows if the network is joined once more.
     pub label: String,
     pub interface: Name,
@@ -102,8 +102,8 @@ pub(super) struct Layout {
     /// The pools of the reservation that has the StatefulSet's name.
     pub pools: Vec<Name>,
     /// The networks that this reservation serves.
-    pub served: Vec<Joined>,
-    pub networks: Vec<Joined>,
+    pub served: Vec<ReservedNetwork>,
+    pub networks: Vec<ReservedNetwork>,
     /// Whether a network is missing or unreadable, so that the rest may be wrong.
     pub is_partial: bool,
     /// The networks that name neither pools nor another IPAM, perhaps by mistake.
@@ -113,11 +113,11 @@ pub(super) struct Layout {
 
 impl Layout {
     /// Computes the layout. `annotated` are the pools of the pool annotation.
-    pub fn of(
+    pub fn from_annotations(
         annotations: &BTreeMap<Name, Name>,
         set: &StatefulSetId,
         annotated: &[Name],
-        around: &dyn Surroundings,
+        lookup: &dyn ObjectLookup,
     ) -> Layout {
         let mut layout = Layout { pools: annotated.to_vec(), ..Layout::default() };
         let selected = Selection::all(annotations, &set.namespace).unwrap_or_else(|allowed| {
@@ -127,8 +127,8 @@ impl Layout {
         });
         let mut without_pools = Vec::new();
         for (at, one) in selected.iter().enumerate().filter(|(_, one)| !one.names_addresses()) {
-            let label = choose_label(&selected, at, set, around);
-            let mut pools = match read_ipam(one, around) {
+            let label = choose_label(&selected, at, set, lookup);
+            let mut pools = match read_ipam(one, lookup) {
                 Ok(NetworkIpam::Ours(pools)) => pools,
                 Ok(NetworkIpam::Other) => continue,
                 Ok(NetworkIpam::Unknown) => {
@@ -137,7 +137,7 @@ impl Layout {
                 }
                 Err(why) => {
                     layout.is_partial = true;
-                    layout.ignore(&label, &why.to_string());
+                    layout.warn_of_ignored_network(&label, &why.to_string());
                     continue;
                 }
             };
@@ -146,12 +146,18 @@ impl Layout {
                 without_pools.push(label.clone());
             }
             if pools.is_empty() {
-                layout.ignore(&label, &format!("neither its ipam.pools nor {} names a pool", annotations::POOLS));
+                layout.warn_of_ignored_network(
+                    &label,
+                    &format!("neither its ipam.pools nor {} names a pool", annotations::POOLS),
+                );
                 layout.undecided.push(label);
             } else if layout.networks.len() == NETWORKS_MAX {
-                layout.ignore(&label, &format!("a StatefulSet has reservations on at most {NETWORKS_MAX} networks"));
+                layout.warn_of_ignored_network(
+                    &label,
+                    &format!("a StatefulSet has reservations on at most {NETWORKS_MAX} networks"),
+                );
             } else {
-                layout.networks.push(Joined { label, interface: one.interface.clone(), pools });
+                layout.networks.push(ReservedNetwork { label, interface: one.interface.clone(), pools });
             }
         }
         if without_pools.len() > 1 && annotated.len() > 1 {
@@ -162,7 +168,7 @@ impl Layout {
             );
             layout.warnings.push((EventReason::AnnotationIgnored, text));
         }
-        layout.share(set, annotated, around);
+        layout.share_annotated_pools(set, annotated, lookup);
         layout
     }
 
@@ -171,30 +177,31 @@ impl Layout {
         id.network().is_some_and(|label| self.is_partial || self.undecided.iter().any(|it| it == label))
     }
 
-    fn ignore(&mut self, label: &str, why: &str) {
+    fn warn_of_ignored_network(&mut self, label: &str, why: &str) {
         self.warnings.push((EventReason::AnnotationIgnored, format!("nothing is reserved on network {label}: {why}")));
     }
 
     /// Assigns the annotation's block of each family to the first network that allocates from its pool, or that has
     /// used it so far. Removes the pools of the other networks from the annotation's reservation.
-    fn share(&mut self, set: &StatefulSetId, annotated: &[Name], around: &dyn Surroundings) {
+    fn share_annotated_pools(&mut self, set: &StatefulSetId, annotated: &[Name], lookup: &dyn ObjectLookup) {
         if self.networks.is_empty() {
             return;
         }
         let family = |pool: &Name| {
-            let gateway = ip_pool(pool, around).and_then(|pool| address::parse(&pool.spec.subnet_info?.gateway).ok());
+            let gateway =
+                find_ip_pool(pool, lookup).and_then(|pool| address::parse(&pool.spec.subnet_info?.gateway).ok());
             gateway.map_or(Family::V4, Family::of)
         };
         let firsts = Family::ALL.map(|of| annotated.iter().find(|pool| family(pool) == of));
         for first in firsts.iter().flatten() {
-            let names = |network: &Joined| network.pools.contains(first);
-            let lacks_block = |it: &Joined| names(it) && !around.is_reserved(&set.on_network(&it.label));
+            let names = |network: &ReservedNetwork| network.pools.contains(first);
+            let lacks_block = |it: &ReservedNetwork| names(it) && !lookup.is_reserved(&set.on_network(&it.label));
             let at = self.networks.iter().position(lacks_block).or_else(|| self.networks.iter().position(names));
             if let Some(at) = at.filter(|_| !self.served.iter().any(names)) {
                 self.served.push(self.networks.remove(at));
             }
         }
-        let named_by = |networks: &[Joined], pool: &Name| networks.iter().any(|it| it.pools.contains(pool));
+        let named_by = |networks: &[ReservedNetwork], pool: &Name| networks.iter().any(|it| it.pools.contains(pool));
         self.pools.retain(|pool| named_by(&self.served, pool) || !named_by(&self.networks, pool));
         for pool in self.served.iter().flat_map(|network| &network.pools) {
             if firsts[family(pool) as usize].is_none() && !self.pools.contains(pool) {
@@ -204,14 +211,14 @@ impl Layout {
     }
 
     /// For each fixed address, the index of the network whose pools contain it. `None` is the annotation's reservation.
-    pub fn owners(&self, fixed: &[IpAddr], around: &dyn Surroundings) -> Vec<Option<usize>> {
+    pub fn find_owning_networks(&self, fixed: &[IpAddr], lookup: &dyn ObjectLookup) -> Vec<Option<usize>> {
         if self.networks.is_empty() || fixed.is_empty() {
             return vec![None; fixed.len()];
         }
         let own = Some((None, &self.pools)).filter(|(_, pools)| !pools.is_empty());
         let all = own.into_iter().chain(self.networks.iter().enumerate().map(|(at, it)| (Some(at), &it.pools)));
         let pools: Vec<(Option<usize>, Option<Vec<Range>>)> =
-            all.flat_map(|(owner, pools)| pools.iter().map(move |pool| (owner, ranges(pool, around)))).collect();
+            all.flat_map(|(owner, pools)| pools.iter().map(move |pool| (owner, usable_ranges(pool, lookup)))).collect();
         let owner = |address: &IpAddr| {
             let giving = pools.iter().find(|(_, ranges)| ranges.iter().flatten().any(|it| it.contains(*address)));
             // A pool that does not exist yet may contain it. If none does, the reservation reports that.
@@ -222,21 +229,22 @@ impl Layout {
     }
 
     /// Reports its warnings about a Pod template.
-    pub fn warn(&self, around: &dyn Surroundings, diagnostics: &mut Diagnostics) {
-        for (reason, text) in self.warnings.iter().filter(|_| around.has_networks()) {
-            diagnostics.warn(*reason, format!("{}: {text}", annotations::field("spec.template.metadata", NETWORKS)));
+    pub fn report_warnings(&self, lookup: &dyn ObjectLookup, diagnostics: &mut Diagnostics) {
+        for (reason, text) in self.warnings.iter().filter(|_| lookup.has_networks()) {
+            diagnostics
+                .warn(*reason, format!("{}: {text}", annotations::field_path("spec.template.metadata", NETWORKS)));
         }
     }
 }
 
 /// Among the interfaces on one network, the first without a reservation under its own name gets the label without
 /// `@INTERFACE`. So reordering them changes no address.
-fn choose_label(all: &[Selection], at: usize, set: &StatefulSetId, around: &dyn Surroundings) -> String {
+fn choose_label(all: &[Selection], at: usize, set: &StatefulSetId, lookup: &dyn ObjectLookup) -> String {
     let Selection { namespace, name, .. } = &all[at];
     let plain = if *namespace == set.namespace { name.to_string() } else { format!("{namespace}:{name}") };
     let with_interface = |it: &Selection| format!("{plain}@{}", it.interface);
     let takes_plain = |it: &Selection| {
-        (&it.namespace, &it.name) == (namespace, name) && !around.is_reserved(&set.on_network(&with_interface(it)))
+        (&it.namespace, &it.name) == (namespace, name) && !lookup.is_reserved(&set.on_network(&with_interface(it)))
     };
     if all.iter().position(takes_plain) == Some(at) { plain } else { with_interface(&all[at]) }
 }
@@ -246,14 +254,14 @@ pub(super) fn find_misspelt_key(all: &BTreeMap<Name, Name>) -> Option<(&Name, &'
     let missing = [annotations::POOLS, NETWORKS, DEFAULT_NETWORK].into_iter().filter(|it| !all.contains_key(*it));
     let is_known =
         |key: &str| annotations::names().chain([NETWORKS, DEFAULT_NETWORK, NETWORK_STATUS]).any(|it| it == key);
-    all.keys().filter(|key| !is_known(key)).find_map(|key| Some((key, nearest(key, missing.clone())?)))
+    all.keys().filter(|key| !is_known(key)).find_map(|key| Some((key, closest_match(key, missing.clone())?)))
 }
 
 /// Warns of a VM's Pod that expects an `IPAMClaim` to keep its IP on one of our networks.
-pub(super) fn warn_of_claims(pod: &ObjectMeta, around: &dyn Surroundings, diagnostics: &mut Diagnostics) {
+pub(super) fn warn_of_claims(pod: &ObjectMeta, lookup: &dyn ObjectLookup, diagnostics: &mut Diagnostics) {
     let selected = Selection::all(&pod.annotations, &pod.namespace()).unwrap_or_default();
     let is_ignored =
-        |it: &&Selection| !it.claim.is_empty() && matches!(read_ipam(it, around), Ok(NetworkIpam::Ours(_)));
+        |it: &&Selection| !it.claim.is_empty() && matches!(read_ipam(it, lookup), Ok(NetworkIpam::Ours(_)));
     if let Some(Selection { name, .. }) = selected.iter().find(is_ignored) {
         let text = format!("ipam-claim-reference has no effect on network {name}: the IP is released with this Pod");
         diagnostics.warn(EventReason::AnnotationIgnored, text);
@@ -275,16 +283,16 @@ enum NetworkError {
     Pools { key: Key, value: String, allowed: String },
 }
 
-fn read_ipam(one: &Selection, around: &dyn Surroundings) -> Result<NetworkIpam, NetworkError> {
+fn read_ipam(one: &Selection, lookup: &dyn ObjectLookup) -> Result<NetworkIpam, NetworkError> {
     let key = Key { kind: Kind::Network, namespace: one.namespace.clone(), name: one.name.clone() };
-    let Some(Object::Network(network)) = around.object(&key) else {
+    let Some(Object::Network(network)) = lookup.object(&key) else {
         return Err(NetworkError::NotFound(key));
     };
     let mut config = network.config().map_err(|error| NetworkError::Json(key.clone(), error))?;
     let Some(ipam) = main_plugin(&mut config).map(|plugin| &plugin["ipam"]) else { return Ok(NetworkIpam::Unknown) };
     match ipam["type"].as_str().unwrap_or_default() {
         IPAM_TYPE => {}
-        other if other.starts_with("holdfast") || nearest(other, [IPAM_TYPE]).is_some() => {
+        other if other.starts_with("holdfast") || closest_match(other, [IPAM_TYPE]).is_some() => {
             return Err(NetworkError::MisspeltType(key, other.to_owned()));
         }
         _ => return Ok(NetworkIpam::Other),
@@ -298,16 +306,16 @@ fn read_ipam(one: &Selection, around: &dyn Surroundings) -> Result<NetworkIpam, 
     annotations::pools(&names.join(",")).map(NetworkIpam::Ours).map_err(|fault| refuse(fault.allowed))
 }
 
-fn ip_pool(name: &Name, around: &dyn Surroundings) -> Option<Box<IpPool>> {
-    match around.object(&Key::cluster(Kind::IpPool, name.clone()))? {
+fn find_ip_pool(name: &Name, lookup: &dyn ObjectLookup) -> Option<Box<IpPool>> {
+    match lookup.object(&Key::cluster(Kind::IpPool, name.clone()))? {
         Object::IpPool(pool) => Some(pool),
         _ => None,
     }
 }
 
-fn ranges(name: &Name, around: &dyn Surroundings) -> Option<Vec<Range>> {
-    let object = around.object(&Key::cluster(Kind::IpPool, name.clone()))?;
+fn usable_ranges(name: &Name, lookup: &dyn ObjectLookup) -> Option<Vec<Range>> {
+    let object = lookup.object(&Key::cluster(Kind::IpPool, name.clone()))?;
     let Object::IpPool(pool) = &object else { return None };
-    let put = pool::ip_pool(pool, None, &mut Diagnostics::new(object.reference()));
+    let put = pool::translate_ip_pool(pool, None, &mut Diagnostics::new(object.reference()));
     pool_spec::usable_in(Mode::Standalone, &put).ok()
 }

@@ -12,7 +12,7 @@ use holdfast_statemachine::command::{Grant, Labels, Owner, OwnerRef, PodOwner, R
 use holdfast_statemachine::{Action, Family, Millis, Name, PoolKind, address};
 
 use super::annotations;
-use super::networks::{self, Joined, Layout, Surroundings};
+use super::networks::{self, Layout, ObjectLookup, ReservedNetwork};
 use super::translated::Warning;
 use super::uid::uid;
 use super::validation::Diagnostics;
@@ -35,7 +35,7 @@ pub struct Remains {
 
 impl Remains {
     /// The value for a Pod that was never observed. It assumes the default grace period.
-    pub const UNKNOWN: Remains = Remains { node: None, grace: 30_000 + KUBELET };
+    pub const UNKNOWN: Remains = Remains { node: None, grace: 30_000 + KUBELET_MARGIN };
 }
 
 /// The time beyond its grace period for which a Pod may run on a Ready Node.
@@ -43,7 +43,7 @@ impl Remains {
 /// A Node stays Ready for 50 s after its kubelet's last heartbeat (kube-controller-manager's
 /// `--node-monitor-grace-period`). A healthy kubelet looks for containers of deleted Pods every 2 s, and may give a
 /// `preStop` hook 2 s more (`housekeepingPeriod` and `minimumGracePeriodInSeconds`). This exceeds all of them.
-const KUBELET: Millis = 60_000;
+const KUBELET_MARGIN: Millis = 60_000;
 
 /// Checks whether a deleted Pod may still run. `object` is its last version. `None` if none of its containers runs.
 ///
@@ -58,7 +58,7 @@ pub fn remains(object: &Object) -> Option<Remains> {
         return None;
     }
     let seconds = pod.spec.termination_grace_period_seconds.unwrap_or(30);
-    let grace = u64::try_from(seconds).unwrap_or(0).saturating_mul(1000).saturating_add(KUBELET);
+    let grace = u64::try_from(seconds).unwrap_or(0).saturating_mul(1000).saturating_add(KUBELET_MARGIN);
     Some(Remains { node: Some(node), grace })
 }
 
@@ -66,10 +66,10 @@ pub fn remains(object: &Object) -> Option<Remains> {
 /// - A StatefulSet's Pod with pools, from its own annotation or else its Namespace's, is bound to its ordinal. It is
 ///   also bound on each network that has a reservation.
 /// - Any other Pod yields no action: the CNI plugin requests its address when its network is set up.
-pub(super) fn pod(
+pub(super) fn translate_pod(
     pod: &Pod,
     namespace: Option<&Namespace>,
-    around: &dyn Surroundings,
+    lookup: &dyn ObjectLookup,
     diagnostics: &mut Diagnostics,
 ) -> Option<Action> {
     let metadata = &pod.metadata;
@@ -82,26 +82,28 @@ pub(super) fn pod(
         let owner = OwnerRef::Pod(metadata.namespace(), metadata.name.clone());
         return Some(Action::ReleaseGrant(ReleaseGrant { owner, uid, revision: None }));
     }
-    networks::warn_of_claims(metadata, around, diagnostics);
+    networks::warn_of_claims(metadata, lookup, diagnostics);
     let key = annotations::POOLS;
-    let own = diagnostics.annotation("metadata", &metadata.annotations, key, annotations::pools, None);
-    let set = stateful_set_of(metadata)?;
+    let own = diagnostics.parse_or_last_accepted("metadata", &metadata.annotations, key, annotations::pools, None);
+    let set = owning_stateful_set(metadata)?;
     let pools = own.unwrap_or_else(|| diagnostics.namespace_pools(namespace, None));
     let id = StatefulSetId { namespace: metadata.namespace(), name: set.clone() };
-    let Layout { pools, mut networks, .. } = Layout::of(&metadata.annotations, &id, &pools, around);
-    keep_reserved(&mut networks, &id, namespace, around);
+    let Layout { pools, mut networks, .. } = Layout::from_annotations(&metadata.annotations, &id, &pools, lookup);
+    retain_reserved_networks(&mut networks, &id, namespace, lookup);
     if pools.is_empty() && networks.is_empty() {
         return None;
     }
-    let Some(ordinal) = ordinal_of(&metadata.name, &set) else {
+    let Some(ordinal) = parse_ordinal(&metadata.name, &set) else {
         let text = format!(
             "the Pod belongs to StatefulSet {set} but is not named {set}-<ordinal>, so it gets no reserved address"
         );
         diagnostics.warn(EventReason::UnexpectedName, text);
         return None;
     };
-    let own = (!pools.is_empty()).then(|| bound(pod, (id.clone(), ordinal), None, pools));
-    let on = |Joined { label, interface, pools }| bound(pod, (id.on_network(&label), ordinal), Some(interface), pools);
+    let own = (!pools.is_empty()).then(|| build_binding(pod, (id.clone(), ordinal), None, pools));
+    let on = |ReservedNetwork { label, interface, pools }| {
+        build_binding(pod, (id.on_network(&label), ordinal), Some(interface), pools)
+    };
     let mut all = own.into_iter().chain(networks.into_iter().map(on));
     let first = all.next();
     diagnostics.further.extend(all);
@@ -110,22 +112,22 @@ pub(super) fn pod(
 
 /// Keeps the networks of a Pod that its StatefulSet's template has, too. On one that was added to the Pod alone, by a
 /// webhook or by hot-plug, the Pod would wait for a reservation for ever.
-fn keep_reserved(
-    networks: &mut Vec<Joined>,
+fn retain_reserved_networks(
+    networks: &mut Vec<ReservedNetwork>,
     id: &StatefulSetId,
     within: Option<&Namespace>,
-    around: &dyn Surroundings,
+    lookup: &dyn ObjectLookup,
 ) {
     if !networks.is_empty() {
-        let set = around.object(&Key::stateful_set(id));
-        let reserved = set.map(|set| stateful_set::layout_of(&set, within, around).networks).unwrap_or_default();
+        let set = lookup.object(&Key::stateful_set(id));
+        let reserved = set.map(|set| stateful_set::object_layout(&set, within, lookup).networks).unwrap_or_default();
         networks.retain(|network| reserved.iter().any(|it| it.label == network.label));
     }
 }
 
 /// The addresses that a Pod requests when its network is set up.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PodWish {
+pub struct PodRequest {
     /// The UID under which the ledger knows it.
     pub uid: Name,
     /// The pools of its own annotation, or else of its Namespace's.
@@ -143,40 +145,57 @@ pub struct PodWish {
 }
 
 /// Reads a Pod's address request from its annotations and its Namespace's.
-pub fn wish(pod: &Object, within: &Namespace) -> Result<PodWish, Vec<FieldProblem>> {
-    wish_among(pod, within, &())
+pub fn pod_request(pod: &Object, within: &Namespace) -> Result<PodRequest, Vec<FieldProblem>> {
+    pod_request_with_networks(pod, within, &())
 }
 
 /// Like [`pod_wish`](super::pod_wish), with access to the networks that the Pod may join.
-pub fn wish_among(pod: &Object, within: &Namespace, around: &dyn Surroundings) -> Result<PodWish, Vec<FieldProblem>> {
+pub fn pod_request_with_networks(
+    pod: &Object,
+    within: &Namespace,
+    lookup: &dyn ObjectLookup,
+) -> Result<PodRequest, Vec<FieldProblem>> {
     let (metadata, mut diagnostics) = (pod.metadata(), Diagnostics::new(pod.reference()));
-    let own = diagnostics.annotation("metadata", &metadata.annotations, annotations::POOLS, annotations::pools, None);
+    let own = diagnostics.parse_or_last_accepted(
+        "metadata",
+        &metadata.annotations,
+        annotations::POOLS,
+        annotations::pools,
+        None,
+    );
     let pools = own.unwrap_or_else(|| diagnostics.namespace_pools(Some(within), None));
     let (mut ordinal, mut reservations, mut lacking) = (None, Vec::new(), None);
     if let Some((set, number)) = find_ordinal(metadata) {
         let id = StatefulSetId { namespace: metadata.namespace(), name: set };
-        let mut layout = Layout::of(&metadata.annotations, &id, &pools, around);
+        let mut layout = Layout::from_annotations(&metadata.annotations, &id, &pools, lookup);
         let joined = layout.networks.len();
-        keep_reserved(&mut layout.networks, &id, Some(within), around);
+        retain_reserved_networks(&mut layout.networks, &id, Some(within), lookup);
         reservations.extend((!layout.pools.is_empty()).then(|| id.clone()));
         reservations.extend(layout.networks.iter().map(|network| id.on_network(&network.label)));
         ordinal = (!reservations.is_empty()).then_some(number);
         lacking = (layout.networks.len() < joined).then_some(id);
     }
-    let fixed =
-        || diagnostics.annotation("metadata", &metadata.annotations, annotations::FIXED, annotations::fixed, None);
+    let fixed = || {
+        diagnostics.parse_or_last_accepted(
+            "metadata",
+            &metadata.annotations,
+            annotations::FIXED,
+            annotations::fixed,
+            None,
+        )
+    };
     let addresses = ordinal.is_none().then(fixed).flatten().unwrap_or_default();
     diagnostics.finish(None)?;
     let namespace_labels = namespace::labels(&metadata.namespace(), Some(within));
-    Ok(PodWish { uid: uid(Kind::Pod, metadata), pools, ordinal, addresses, namespace_labels, reservations, lacking })
+    Ok(PodRequest { uid: uid(Kind::Pod, metadata), pools, ordinal, addresses, namespace_labels, reservations, lacking })
 }
 
 /// Builds the grant that binds a Pod to its ordinal, with the addresses that it reports: R25.8.
-fn bound(pod: &Pod, ordinal: (StatefulSetId, u32), interface: Option<Name>, pools: Vec<Name>) -> Action {
+fn build_binding(pod: &Pod, ordinal: (StatefulSetId, u32), interface: Option<Name>, pools: Vec<Name>) -> Action {
     let metadata = &pod.metadata;
     let shown: Vec<IpAddr> = if ordinal.0.network().is_some() {
         let on_network =
-            pod.shown_addresses().into_iter().filter(|it| it.interface.is_some() && it.interface == interface);
+            pod.reported_addresses().into_iter().filter(|it| it.interface.is_some() && it.interface == interface);
         on_network.map(|it| it.address).collect()
     } else {
         pod.status.pod_ips.iter().filter_map(|it| address::parse(&it.ip).ok()).collect()
@@ -217,12 +236,17 @@ pub fn member(
     }
     let has = pod.status.pod_ips.iter().filter_map(|it| held.get(&address::parse(&it.ip).ok()?));
     let mut pools: Vec<Name> = has.cloned().collect();
-    let is_of_set = stateful_set_of(metadata).is_some_and(|set| set == ordinal.0.name);
+    let is_of_set = owning_stateful_set(metadata).is_some_and(|set| set == ordinal.0.name);
     let is_nobodys = metadata.controller().is_none();
     if (is_of_set || is_nobodys) && !names_others(object, |address| held.contains_key(address)) {
         let mut diagnostics = Diagnostics::new(object.reference());
-        let own =
-            diagnostics.annotation("metadata", &metadata.annotations, annotations::POOLS, annotations::pools, None);
+        let own = diagnostics.parse_or_last_accepted(
+            "metadata",
+            &metadata.annotations,
+            annotations::POOLS,
+            annotations::pools,
+            None,
+        );
         let has_own = own.is_some();
         pools.extend(own.unwrap_or_else(|| diagnostics.namespace_pools(namespace, None)));
         if pools.is_empty() && !has_own && is_of_set && is_rolled_out && pod.status.pod_ips.is_empty() {
@@ -231,7 +255,7 @@ pub fn member(
     }
     let mut seen = BTreeSet::new();
     pools.retain(|pool| seen.insert(pool.clone()));
-    (!pools.is_empty()).then(|| bound(pod, ordinal, None, pools))
+    (!pools.is_empty()).then(|| build_binding(pod, ordinal, None, pools))
 }
 
 /// Whether a Pod has fixed addresses and `is_held` is false for all of them. Its template is then newer than the
@@ -243,7 +267,7 @@ pub fn names_others(object: &Object, is_held: impl Fn(&IpAddr) -> bool) -> bool 
 }
 
 /// Whether a Pod requests this address, in its annotation or for one of its networks.
-pub fn asks_for(object: &Object, address: IpAddr) -> bool {
+pub fn requests_address(object: &Object, address: IpAddr) -> bool {
     let metadata = object.metadata();
     let fixed = metadata.annotations.get(annotations::FIXED).and_then(|text| annotations::fixed(text).ok());
     let selected = Selection::all(&metadata.annotations, &metadata.namespace()).unwrap_or_default();
@@ -261,7 +285,7 @@ pub fn named_and_used(object: &Object) -> Vec<IpAddr> {
 
 /// A Pod's fixed addresses, if its status reports none of them: it has not started, or they are on a secondary
 /// interface.
-pub(super) fn only_named(object: &Object) -> Option<Vec<IpAddr>> {
+pub(super) fn unreported_fixed_addresses(object: &Object) -> Option<Vec<IpAddr>> {
     let Object::Pod(pod) = object else { return None };
     let named = annotations::fixed(pod.metadata.annotations.get(annotations::FIXED)?).ok()?;
     (!named.is_empty() && named_and_used(object).is_empty()).then_some(named)
@@ -269,11 +293,11 @@ pub(super) fn only_named(object: &Object) -> Option<Vec<IpAddr>> {
 
 /// Warns of fixed addresses on a Pod in a file, where only a StatefulSet can have them. Pods from the Kubernetes API
 /// get no warning, since the annotation applies when their Node starts them.
-pub(super) fn unread_addresses(object: &Object) -> Option<Warning> {
+pub(super) fn warn_of_ignored_addresses(object: &Object) -> Option<Warning> {
     let Object::Pod(pod) = object else { return None };
     let names_addresses = pod.metadata.annotations.contains_key(annotations::FIXED);
     (names_addresses && pod.metadata.controller().is_none()).then(|| {
-        let field = annotations::field("metadata", annotations::FIXED);
+        let field = annotations::field_path("metadata", annotations::FIXED);
         let text = format!("{field} has no effect here: it applies only to Pod templates (spec.template.metadata)");
         Warning { object: object.reference(), reason: EventReason::AnnotationIgnored, text }
     })
@@ -281,18 +305,18 @@ pub(super) fn unread_addresses(object: &Object) -> Option<Warning> {
 
 /// The StatefulSet and the ordinal of a Pod, if it has them.
 pub fn find_ordinal(metadata: &ObjectMeta) -> Option<(Name, u32)> {
-    let set = stateful_set_of(metadata)?;
-    ordinal_of(&metadata.name, &set).map(|ordinal| (set, ordinal))
+    let set = owning_stateful_set(metadata)?;
+    parse_ordinal(&metadata.name, &set).map(|ordinal| (set, ordinal))
 }
 
-fn stateful_set_of(metadata: &ObjectMeta) -> Option<Name> {
+fn owning_stateful_set(metadata: &ObjectMeta) -> Option<Name> {
     let owner = metadata.controller()?;
     let is_set = &*owner.kind == Kind::StatefulSet.name() && owner.api_version.starts_with("apps/");
     is_set.then(|| owner.name.clone())
 }
 
 /// The number in `<set>-<number>`, as the StatefulSet controller writes it: no sign, no leading zero.
-fn ordinal_of(name: &str, set: &str) -> Option<u32> {
+fn parse_ordinal(name: &str, set: &str) -> Option<u32> {
     let digits = name.strip_prefix(set)?.strip_prefix('-')?;
     digits.parse().ok().filter(|ordinal: &u32| ordinal.to_string() == digits)
 }

@@ -13,32 +13,39 @@ use super::translated::Warning;
 use super::uid::uid;
 use super::validation::Diagnostics;
 
-pub(super) fn ip_pool(pool: &IpPool, accepted: Option<Tenants>, diagnostics: &mut Diagnostics) -> PutPool {
+pub(super) fn translate_ip_pool(pool: &IpPool, accepted: Option<Tenants>, diagnostics: &mut Diagnostics) -> PutPool {
     if pool.spec.subnet_info.is_none() {
-        diagnostics.missing("spec.subnetInfo", "an object with gateway and prefixLength (required for an IPPool)");
+        diagnostics.reject_missing_field(
+            "spec.subnetInfo",
+            "an object with gateway and prefixLength (required for an IPPool)",
+        );
     }
-    let tenants = tenants(&pool.metadata, accepted, diagnostics);
+    let tenants = parse_tenants(&pool.metadata, accepted, diagnostics);
     let subnet = pool.spec.subnet_info.as_ref();
-    PutPool { tenants, ..put(Kind::IpPool, &pool.metadata, &pool.spec.ip_ranges, subnet, diagnostics) }
+    PutPool { tenants, ..build_put_pool(Kind::IpPool, &pool.metadata, &pool.spec.ip_ranges, subnet, diagnostics) }
 }
 
 /// Parses the Namespace selector and the quota. Egresses are cluster-scoped, so an ExternalIPPool has no tenants.
-fn tenants(metadata: &ObjectMeta, accepted: Option<Tenants>, diagnostics: &mut Diagnostics) -> Tenants {
+fn parse_tenants(metadata: &ObjectMeta, accepted: Option<Tenants>, diagnostics: &mut Diagnostics) -> Tenants {
     let all = &metadata.annotations;
-    let (former, former_quota) = accepted.map(|it| (it.namespaces, it.quota)).unzip();
-    let namespaces = diagnostics.annotation("metadata", all, annotations::NAMESPACES, annotations::namespaces, former);
+    let (previous, previous_quota) = accepted.map(|it| (it.namespaces, it.quota)).unzip();
+    let namespaces =
+        diagnostics.parse_or_last_accepted("metadata", all, annotations::NAMESPACES, annotations::namespaces, previous);
     let quota = |text: &str| annotations::quota(text).map(Some);
-    let quota = diagnostics.annotation("metadata", all, annotations::QUOTA, quota, former_quota);
+    let quota = diagnostics.parse_or_last_accepted("metadata", all, annotations::QUOTA, quota, previous_quota);
     Tenants { namespaces: namespaces.unwrap_or_default(), quota: quota.flatten() }
 }
 
-pub(super) fn external_ip_pool(pool: &ExternalIpPool, diagnostics: &mut Diagnostics) -> PutPool {
-    let node_selector = diagnostics.selector("spec.nodeSelector", &pool.spec.node_selector);
+pub(super) fn translate_external_ip_pool(pool: &ExternalIpPool, diagnostics: &mut Diagnostics) -> PutPool {
+    let node_selector = diagnostics.parse_selector("spec.nodeSelector", &pool.spec.node_selector);
     let subnet = pool.spec.subnet_info.as_ref();
-    PutPool { node_selector, ..put(Kind::ExternalIpPool, &pool.metadata, &pool.spec.ip_ranges, subnet, diagnostics) }
+    PutPool {
+        node_selector,
+        ..build_put_pool(Kind::ExternalIpPool, &pool.metadata, &pool.spec.ip_ranges, subnet, diagnostics)
+    }
 }
 
-fn put(
+fn build_put_pool(
     kind: Kind,
     metadata: &ObjectMeta,
     written: &[IpRange],
@@ -49,11 +56,11 @@ fn put(
     let put = PutPool {
         pool: PoolId { kind: pool_kind, name: metadata.name.clone() },
         uid: uid(kind, metadata),
-        ranges: ranges(written, diagnostics),
-        subnet: subnet_info.map(subnet),
+        ranges: parse_ranges(written, diagnostics),
+        subnet: subnet_info.map(to_subnet),
         node_selector: Selector::default(),
-        cool_down: cool_down(metadata, diagnostics),
-        strict: strict(metadata, diagnostics),
+        cool_down: parse_cool_down(metadata, diagnostics),
+        strict: parse_strict(metadata, diagnostics),
         tenants: Tenants::default(),
     };
     // Only a complete pool is checked further: a missing part is already reported, and with ranges left out the ledger
@@ -63,23 +70,24 @@ fn put(
         && (put.subnet.is_some() || pool_kind == PoolKind::ExternalIpPool)
         && let Err(Rejection::Malformed { field, value, allowed }) = pool_spec::usable(&put)
     {
-        diagnostics.refuse(&*field, &value, &*allowed);
+        diagnostics.reject_field(&*field, &value, &*allowed);
     }
     put
 }
 
 /// Parses the addresses that the pool must not allocate. No default is safe, because something else uses them.
-pub(super) fn exclude(
+pub(super) fn parse_exclusions(
     metadata: &ObjectMeta,
     put: &PutPool,
     accepted: Option<Vec<Range>>,
     diagnostics: &mut Diagnostics,
 ) -> Vec<Range> {
     let key = annotations::EXCLUDE;
-    let exclude = diagnostics.annotation("metadata", &metadata.annotations, key, annotations::exclude, accepted);
+    let exclude =
+        diagnostics.parse_or_last_accepted("metadata", &metadata.annotations, key, annotations::exclude, accepted);
     let Some(exclude) = exclude else { return Vec::new() };
     for item in metadata.annotations.get(key).into_iter().flat_map(|text| text.split(',')) {
-        warn_of_host_bits(&annotations::field("metadata", key), item.trim(), diagnostics);
+        warn_of_host_bits(&annotations::field_path("metadata", key), item.trim(), diagnostics);
     }
     // Excluding the gateway is harmless, because the pool never allocates it.
     let gateway = pool_spec::gateway(put).and_then(|gateway| Range::new(gateway, gateway));
@@ -89,7 +97,7 @@ pub(super) fn exclude(
     });
     let known: Vec<Range> = written.chain(gateway).collect();
     if let Some(stray) = exclude.iter().find(|it| known.iter().all(|range| range.intersection(**it).is_none())) {
-        let (field, stray) = (annotations::field("metadata", key), stray.brief());
+        let (field, stray) = (annotations::field_path("metadata", key), stray.brief());
         diagnostics.warn(
             EventReason::AnnotationIgnored,
             format!("{field}: {stray} has no effect: it is outside spec.ipRanges"),
@@ -106,38 +114,39 @@ pub fn check_range_count(object: &Object) -> Option<FieldProblem> {
         _ => return None,
     };
     let (value, allowed) = (format!("{count} ranges"), format!("at most {RANGES_MAX} ranges"));
-    (count > RANGES_MAX as usize).then(|| FieldProblem::text(&object.reference(), "spec.ipRanges", &value, allowed))
+    (count > RANGES_MAX as usize)
+        .then(|| FieldProblem::invalid_text(&object.reference(), "spec.ipRanges", &value, allowed))
 }
 
 /// Warns of the import annotation on a pool in a file: only the bridge records the addresses of running Pods.
 pub(super) fn warn_of_import(object: &Object) -> Option<Warning> {
     let imports = object.metadata().annotations.get(annotations::IMPORT).is_some_and(|value| value == "true");
     (imports && object.kind() == Kind::IpPool).then(|| {
-        let field = annotations::field("metadata", annotations::IMPORT);
+        let field = annotations::field_path("metadata", annotations::IMPORT);
         let text = format!("{field} has no effect in a file: record IPs in use with `holdfast grant --address`");
         Warning { object: object.reference(), reason: EventReason::AnnotationIgnored, text }
     })
 }
 
-fn cool_down(metadata: &ObjectMeta, diagnostics: &mut Diagnostics) -> Millis {
+fn parse_cool_down(metadata: &ObjectMeta, diagnostics: &mut Diagnostics) -> Millis {
     let key = annotations::COOL_DOWN;
-    diagnostics.option(&metadata.annotations, key, annotations::cool_down, None, "0s").unwrap_or(0)
+    diagnostics.parse_or_fallback(&metadata.annotations, key, annotations::cool_down, None, "0s").unwrap_or(0)
 }
 
 /// An invalid value counts as `true`: its author probably wants no address to be reused too early.
-fn strict(metadata: &ObjectMeta, diagnostics: &mut Diagnostics) -> bool {
+fn parse_strict(metadata: &ObjectMeta, diagnostics: &mut Diagnostics) -> bool {
     let key = annotations::STRICT;
-    diagnostics.option(&metadata.annotations, key, annotations::strict, Some(true), "true").unwrap_or(false)
+    diagnostics.parse_or_fallback(&metadata.annotations, key, annotations::strict, Some(true), "true").unwrap_or(false)
 }
 
-fn subnet(info: &SubnetInfo) -> Subnet {
+fn to_subnet(info: &SubnetInfo) -> Subnet {
     Subnet { gateway: info.gateway.clone(), prefix_length: info.prefix_length, vlan: info.vlan }
 }
 
-fn ranges(written: &[IpRange], diagnostics: &mut Diagnostics) -> Vec<RangeSpec> {
+fn parse_ranges(written: &[IpRange], diagnostics: &mut Diagnostics) -> Vec<RangeSpec> {
     const EITHER: &str = "either cidr, or start and end";
     if written.is_empty() {
-        diagnostics.missing("spec.ipRanges", "at least one range");
+        diagnostics.reject_missing_field("spec.ipRanges", "at least one range");
     }
     let mut ranges = Vec::new();
     for (i, range) in written.iter().enumerate() {
@@ -148,10 +157,10 @@ fn ranges(written: &[IpRange], diagnostics: &mut Diagnostics) -> Vec<RangeSpec> 
                 ranges.push(RangeSpec::Cidr(cidr.clone()));
             }
             (None, Some(start), Some(end)) => ranges.push(RangeSpec::StartEnd(start.clone(), end.clone())),
-            (Some(cidr), ..) => diagnostics.refuse(format!("{at}.cidr"), cidr, format!("{EITHER}, not both")),
-            (None, Some(_), None) => diagnostics.missing(format!("{at}.end"), EITHER),
-            (None, None, Some(_)) => diagnostics.missing(format!("{at}.start"), EITHER),
-            (None, None, None) => diagnostics.missing(at, EITHER),
+            (Some(cidr), ..) => diagnostics.reject_field(format!("{at}.cidr"), cidr, format!("{EITHER}, not both")),
+            (None, Some(_), None) => diagnostics.reject_missing_field(format!("{at}.end"), EITHER),
+            (None, None, Some(_)) => diagnostics.reject_missing_field(format!("{at}.start"), EITHER),
+            (None, None, None) => diagnostics.reject_missing_field(at, EITHER),
         }
     }
     ranges

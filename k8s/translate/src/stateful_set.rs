@@ -10,7 +10,7 @@ use holdfast_statemachine::command::{
 };
 use holdfast_statemachine::{Action, Name};
 
-use super::networks::{Layout, Surroundings};
+use super::networks::{Layout, ObjectLookup};
 use super::uid::uid;
 use super::validation::Diagnostics;
 use super::{Accepted, annotations, duration, namespace};
@@ -22,39 +22,41 @@ const ORDINALS_END: u64 = 1 << 31;
 
 /// Builds a StatefulSet's reservation. Without pools, or with `hostNetwork`, the result has no pools, which ends an
 /// earlier reservation. The commands for its networks are added to `diagnostics`.
-pub(super) fn reserve(
+pub(super) fn translate_stateful_set(
     set: &StatefulSet,
     within: Option<&Namespace>,
     accepted: &Accepted,
-    around: &dyn Surroundings,
+    lookup: &dyn ObjectLookup,
     diagnostics: &mut Diagnostics,
 ) -> Reserve {
     let metadata = &set.metadata;
-    let (pools, fixed) = wanted(set, within, accepted, diagnostics);
+    let (pools, fixed) = requested_pools_and_addresses(set, within, accepted, diagnostics);
     let replicas = set.spec.replicas.unwrap_or(1);
     let start = set.spec.ordinals.start;
     if replicas > REPLICAS_MAX {
-        diagnostics.refuse("spec.replicas", &replicas.to_string(), format!("0 to {REPLICAS_MAX}"));
+        diagnostics.reject_field("spec.replicas", &replicas.to_string(), format!("0 to {REPLICAS_MAX}"));
     }
     if u64::from(start) + u64::from(replicas) > ORDINALS_END {
         let allowed = format!("start + replicas must not exceed {ORDINALS_END}");
-        diagnostics.refuse("spec.ordinals.start", &start.to_string(), allowed);
+        diagnostics.reject_field("spec.ordinals.start", &start.to_string(), allowed);
     }
     let own = &metadata.annotations;
-    let headroom = diagnostics.option(own, annotations::HEADROOM, annotations::headroom, None, "0");
+    let headroom = diagnostics.parse_or_fallback(own, annotations::HEADROOM, annotations::headroom, None, "0");
     let required = Some(Contiguity::Required);
-    let contiguity = diagnostics.option(own, annotations::CONTIGUOUS, annotations::contiguous, required, "required");
-    let when_scaled = diagnostics.option(own, annotations::WHEN_SCALED, annotations::when_scaled, None, "retain");
+    let contiguity =
+        diagnostics.parse_or_fallback(own, annotations::CONTIGUOUS, annotations::contiguous, required, "required");
+    let when_scaled =
+        diagnostics.parse_or_fallback(own, annotations::WHEN_SCALED, annotations::when_scaled, None, "retain");
     // A released address cannot be recovered, but one that is retained for too long can be released.
     let longest = Some(Retention::After(duration::LONGEST));
-    let when_deleted = diagnostics.option(
+    let when_deleted = diagnostics.parse_or_fallback(
         own,
         annotations::WHEN_DELETED,
         annotations::when_deleted,
         longest,
         &duration::format(duration::LONGEST),
     );
-    let reserve = |id: StatefulSetId, (pools, fixed): Draws| Reserve {
+    let reserve = |id: StatefulSetId, (pools, fixed): PoolsAndAddresses| Reserve {
         id,
         uid: uid(Kind::StatefulSet, metadata),
         spec: ReserveSpec {
@@ -72,13 +74,13 @@ pub(super) fn reserve(
             contiguity: contiguity.unwrap_or(Contiguity::Preferred),
             when_scaled: when_scaled.unwrap_or(Retention::Retain),
             when_deleted: when_deleted.unwrap_or(Retention::Release),
-            rolled_out: rolled_out(set),
+            rolled_out: is_rolled_out(set),
         },
     };
-    let layout = layout(set, &pools, around);
-    layout.warn(around, diagnostics);
-    let id = id_of(metadata);
-    let (own, networks) = by_network(&id, &layout, &fixed, accepted, around);
+    let layout = template_layout(set, &pools, lookup);
+    layout.report_warnings(lookup, diagnostics);
+    let id = stateful_set_id(metadata);
+    let (own, networks) = split_by_network(&id, &layout, &fixed, accepted, lookup);
     let left = accepted
         .networks
         .iter()
@@ -89,48 +91,49 @@ pub(super) fn reserve(
     reserve(id, own)
 }
 
-pub(super) fn id_of(set: &ObjectMeta) -> StatefulSetId {
+pub(super) fn stateful_set_id(set: &ObjectMeta) -> StatefulSetId {
     StatefulSetId { namespace: set.namespace(), name: set.name.clone() }
 }
 
 /// The pools and the fixed addresses of one reservation.
-type Draws = (Vec<Name>, Vec<IpAddr>);
+type PoolsAndAddresses = (Vec<Name>, Vec<IpAddr>);
 
 /// The reservations of its Pod template, whose pool annotation names these pools.
-pub(super) fn layout(set: &StatefulSet, pools: &[Name], around: &dyn Surroundings) -> Layout {
+pub(super) fn template_layout(set: &StatefulSet, pools: &[Name], lookup: &dyn ObjectLookup) -> Layout {
     let template = &set.spec.template;
     if template.spec.host_network {
         return Layout::default();
     }
-    Layout::of(&template.metadata.annotations, &id_of(&set.metadata), pools, around)
+    Layout::from_annotations(&template.metadata.annotations, &stateful_set_id(&set.metadata), pools, lookup)
 }
 
 /// Like `template_layout`, with the pools read from the object. Errors and warnings are discarded.
-pub(super) fn layout_of(object: &Object, namespace: Option<&Namespace>, around: &dyn Surroundings) -> Layout {
+pub(super) fn object_layout(object: &Object, namespace: Option<&Namespace>, lookup: &dyn ObjectLookup) -> Layout {
     let Object::StatefulSet(set) = object else { return Layout::default() };
-    let (pools, _) = wanted(set, namespace, &Accepted::default(), &mut Diagnostics::new(object.reference()));
-    layout(set, &pools, around)
+    let (pools, _) =
+        requested_pools_and_addresses(set, namespace, &Accepted::default(), &mut Diagnostics::new(object.reference()));
+    template_layout(set, &pools, lookup)
 }
 
 /// The networks that use the reservation of a StatefulSet's own name, each with its pools.
 pub fn served_networks(
     set: &Object,
     namespace: Option<&Namespace>,
-    around: &dyn Surroundings,
+    lookup: &dyn ObjectLookup,
 ) -> Vec<(String, Vec<Name>)> {
-    layout_of(set, namespace, around).served.into_iter().map(|network| (network.label, network.pools)).collect()
+    object_layout(set, namespace, lookup).served.into_iter().map(|network| (network.label, network.pools)).collect()
 }
 
 /// Splits the pools and fixed addresses between the StatefulSet's own reservation and those on networks.
-fn by_network(
+fn split_by_network(
     id: &StatefulSetId,
     layout: &Layout,
     fixed: &[IpAddr],
     accepted: &Accepted,
-    around: &dyn Surroundings,
-) -> (Draws, Vec<(StatefulSetId, Draws)>) {
-    let owners = layout.owners(fixed, around);
-    let draws = |owner: Option<usize>, pools: &[Name]| -> Draws {
+    lookup: &dyn ObjectLookup,
+) -> (PoolsAndAddresses, Vec<(StatefulSetId, PoolsAndAddresses)>) {
+    let owners = layout.find_owning_networks(fixed, lookup);
+    let draws = |owner: Option<usize>, pools: &[Name]| -> PoolsAndAddresses {
         (pools.to_vec(), fixed.iter().zip(&owners).filter(|(_, of)| **of == owner).map(|(it, _)| *it).collect())
     };
     let own = draws(None, &layout.pools);
@@ -144,24 +147,26 @@ fn by_network(
     (own, networks.map(|(at, it)| (id.on_network(&it.label), draws(Some(at), &it.pools))).collect())
 }
 
-fn wanted(
+fn requested_pools_and_addresses(
     set: &StatefulSet,
     namespace: Option<&Namespace>,
     accepted: &Accepted,
     diagnostics: &mut Diagnostics,
-) -> Draws {
+) -> PoolsAndAddresses {
     let template = &set.spec.template;
     let own = &template.metadata.annotations;
     let at = "spec.template.metadata";
-    let pools = diagnostics.annotation(at, own, annotations::POOLS, annotations::pools, accepted.pools.clone());
-    let fixed = diagnostics.annotation(at, own, annotations::FIXED, annotations::fixed, accepted.fixed.clone());
+    let pools =
+        diagnostics.parse_or_last_accepted(at, own, annotations::POOLS, annotations::pools, accepted.pools.clone());
+    let fixed =
+        diagnostics.parse_or_last_accepted(at, own, annotations::FIXED, annotations::fixed, accepted.fixed.clone());
     let fixed = fixed.unwrap_or_default();
     if template.spec.host_network {
         return (Vec::new(), Vec::new());
     }
     let pools = pools.unwrap_or_else(|| diagnostics.namespace_pools(namespace, accepted.pools.clone()));
     if pools.is_empty() && !fixed.is_empty() && !selects_networks(own) {
-        let field = annotations::field(at, annotations::FIXED);
+        let field = annotations::field_path(at, annotations::FIXED);
         let text = format!("{field} has no effect: {} names no pool, here or on the Namespace", annotations::POOLS);
         diagnostics.warn(EventReason::AnnotationIgnored, text);
     }
@@ -173,7 +178,7 @@ fn wanted(
 ///
 /// With `OnDelete`, the controller of Kubernetes up to 1.36 never makes the update revision the current one. It creates
 /// Pods of the newest template alone, so it is enough that all Pods have that one.
-fn rolled_out(set: &StatefulSet) -> bool {
+fn is_rolled_out(set: &StatefulSet) -> bool {
     let Some(status) = &set.status else { return true };
     let seen = match (set.metadata.generation, status.observed_generation) {
         (Some(generation), Some(observed)) => observed >= generation,

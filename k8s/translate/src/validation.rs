@@ -27,12 +27,12 @@ impl Diagnostics {
     }
 
     /// Rejects the object because of an invalid value.
-    pub(super) fn refuse(&mut self, field: impl Into<String>, value: &str, allowed: impl Into<String>) {
-        self.problems.push(FieldProblem::text(&self.object, field, value, allowed));
+    pub(super) fn reject_field(&mut self, field: impl Into<String>, value: &str, allowed: impl Into<String>) {
+        self.problems.push(FieldProblem::invalid_text(&self.object, field, value, allowed));
     }
 
     /// Rejects the object because of a missing required field.
-    pub(super) fn missing(&mut self, field: impl Into<String>, allowed: impl Into<String>) {
+    pub(super) fn reject_missing_field(&mut self, field: impl Into<String>, allowed: impl Into<String>) {
         self.problems.push(FieldProblem::missing(&self.object, field, allowed));
     }
 
@@ -52,7 +52,7 @@ impl Diagnostics {
 
     /// Parses an annotation that has no safe default. If it is invalid, the last accepted value applies. Without one,
     /// the object is rejected.
-    pub(super) fn annotation<T>(
+    pub(super) fn parse_or_last_accepted<T>(
         &mut self,
         at: &str,
         all: &BTreeMap<Name, Name>,
@@ -64,13 +64,13 @@ impl Diagnostics {
             Ok(value) => Some(value),
             Err(fault) => {
                 let object = self.object.clone();
-                self.unreadable(&object, at, key, &fault, accepted)
+                self.record_invalid_annotation(&object, at, key, &fault, accepted)
             }
         }
     }
 
     /// Returns the fallback value for the invalid annotation.
-    fn unreadable<T>(
+    fn record_invalid_annotation<T>(
         &mut self,
         object: &ObjectRef,
         at: &str,
@@ -79,27 +79,27 @@ impl Diagnostics {
         accepted: Option<T>,
     ) -> Option<T> {
         let list = if accepted.is_some() { &mut self.unread } else { &mut self.problems };
-        list.push(FieldProblem::text(object, annotations::field(at, key), &fault.value, &*fault.allowed));
+        list.push(FieldProblem::invalid_text(object, annotations::field_path(at, key), &fault.value, &*fault.allowed));
         accepted
     }
 
     /// Parses an optional annotation of the object. If it is invalid, `fallback` applies, which `fallback_text`
     /// describes.
-    pub(super) fn option<T>(
+    pub(super) fn parse_or_fallback<T>(
         &mut self,
         all: &BTreeMap<Name, Name>,
         key: &str,
         read: impl FnOnce(&str) -> Result<T, Fault>,
-        instead: Option<T>,
-        used: &str,
+        fallback: Option<T>,
+        fallback_text: &str,
     ) -> Option<T> {
         match read(all.get(key)?) {
             Ok(value) => Some(value),
             Err(Fault { value, allowed }) => {
-                let field = annotations::field("metadata", key);
-                let text = format!("{field}: {value:?} is not allowed: {allowed}; using {used}");
+                let field = annotations::field_path("metadata", key);
+                let text = format!("{field}: {value:?} is not allowed: {allowed}; using {fallback_text}");
                 self.warn(EventReason::AnnotationMalformed, text);
-                instead
+                fallback
             }
         }
     }
@@ -108,10 +108,10 @@ impl Diagnostics {
     pub(super) fn check_names(&mut self, object: &Object) {
         let metadata = object.metadata();
         if !annotations::is_object_name(&metadata.name) {
-            self.refuse("metadata.name", &metadata.name, annotations::NAME_ALLOWED);
+            self.reject_field("metadata.name", &metadata.name, annotations::NAME_ALLOWED);
         }
         if object.kind().namespaced() && !annotations::is_object_name(&metadata.namespace()) {
-            self.refuse("metadata.namespace", &metadata.namespace(), annotations::NAME_ALLOWED);
+            self.reject_field("metadata.namespace", &metadata.namespace(), annotations::NAME_ALLOWED);
         }
     }
 
@@ -120,26 +120,36 @@ impl Diagnostics {
         // A Pod that is controlled has the annotations of its template: one warning about that is enough.
         let is_copy = object.kind() == Kind::Pod && object.metadata().controller().is_some();
         if !is_copy {
-            self.check_site("metadata", &object.metadata().annotations, Site::Object(object.kind()));
+            self.warn_of_ignored_annotations("metadata", &object.metadata().annotations, Site::Object(object.kind()));
         }
         if let Object::StatefulSet(set) = object {
-            self.check_site("spec.template.metadata", &set.spec.template.metadata.annotations, Site::PodTemplate);
+            self.warn_of_ignored_annotations(
+                "spec.template.metadata",
+                &set.spec.template.metadata.annotations,
+                Site::PodTemplate,
+            );
         }
     }
 
-    fn check_site(&mut self, at: &str, all: &BTreeMap<Name, Name>, site: Site) {
+    fn warn_of_ignored_annotations(&mut self, at: &str, all: &BTreeMap<Name, Name>, site: Site) {
         for key in all.keys() {
             if let Some(why) = annotations::why_ignored(key, site) {
-                self.warn(EventReason::AnnotationIgnored, format!("{} {why}", annotations::field(at, key)));
+                self.warn(EventReason::AnnotationIgnored, format!("{} {why}", annotations::field_path(at, key)));
             }
         }
     }
 
     pub(super) fn check_namespace(&mut self, namespace: &Namespace) {
-        self.annotation("metadata", &namespace.metadata.annotations, annotations::POOLS, annotations::pools, None);
+        self.parse_or_last_accepted(
+            "metadata",
+            &namespace.metadata.annotations,
+            annotations::POOLS,
+            annotations::pools,
+            None,
+        );
     }
 
-    pub(super) fn selector(&mut self, at: &str, selector: &LabelSelector) -> Selector {
+    pub(super) fn parse_selector(&mut self, at: &str, selector: &LabelSelector) -> Selector {
         let mut match_expressions = Vec::new();
         for (i, written) in selector.match_expressions.iter().enumerate() {
             let at = format!("{at}.matchExpressions[{i}]");
@@ -149,18 +159,21 @@ impl Diagnostics {
                 "Exists" => Operator::Exists,
                 "DoesNotExist" => Operator::DoesNotExist,
                 other => {
-                    self.refuse(format!("{at}.operator"), other, "In, NotIn, Exists or DoesNotExist");
+                    self.reject_field(format!("{at}.operator"), other, "In, NotIn, Exists or DoesNotExist");
                     continue;
                 }
             };
             let takes_values = matches!(operator, Operator::In | Operator::NotIn);
             if takes_values && written.values.is_empty() {
-                self.missing(format!("{at}.values"), format!("{} needs at least one value", written.operator));
+                self.reject_missing_field(
+                    format!("{at}.values"),
+                    format!("{} needs at least one value", written.operator),
+                );
             } else if !takes_values && let Some(first) = written.values.first() {
-                self.refuse(format!("{at}.values[0]"), first, format!("{} takes no values", written.operator));
+                self.reject_field(format!("{at}.values[0]"), first, format!("{} takes no values", written.operator));
             }
             if written.key.is_empty() {
-                self.refuse(format!("{at}.key"), "", "a label key");
+                self.reject_field(format!("{at}.key"), "", "a label key");
             }
             let (key, values) = (written.key.clone(), written.values.clone());
             match_expressions.push(Requirement { key, operator, values });
@@ -176,7 +189,8 @@ impl Diagnostics {
         annotations::pools(value).unwrap_or_else(|fault| {
             let kind = Kind::Namespace.name().into();
             let object = ObjectRef { kind, namespace: None, name: namespace.metadata.name.clone() };
-            self.unreadable(&object, "metadata", annotations::POOLS, &fault, accepted).unwrap_or_default()
+            self.record_invalid_annotation(&object, "metadata", annotations::POOLS, &fault, accepted)
+                .unwrap_or_default()
         })
     }
 }

@@ -18,10 +18,10 @@ const TARGET_MAC: [u8; 2] = [2, 1];
 /// An ARP announcement (RFC 5227, 2.3), or an unsolicited neighbour advertisement (RFC 4861, 7.2.6).
 pub fn announcement(mac: [u8; 6], address: IpAddr) -> io::Result<Vec<u8>> {
     match address {
-        IpAddr::V4(address) => arp_request(mac, address.octets(), address.octets()),
+        IpAddr::V4(address) => build_arp_request(mac, address.octets(), address.octets()),
         IpAddr::V6(address) => {
             let body = [&address.octets()[..], &TARGET_MAC, &mac].concat();
-            multicast(mac, (address, ALL_NODES), (icmpv6::TYPE_NEIGHBOR_ADVERTISEMENT, OVERRIDE), &body)
+            build_icmpv6_multicast(mac, (address, ALL_NODES), (icmpv6::TYPE_NEIGHBOR_ADVERTISEMENT, OVERRIDE), &body)
         }
     }
 }
@@ -29,10 +29,10 @@ pub fn announcement(mac: [u8; 6], address: IpAddr) -> io::Result<Vec<u8>> {
 /// An ARP probe (RFC 5227, 2.1.1), or a solicitation that detects duplicates (RFC 4862, 5.4.2). Neither claims anything.
 pub fn probe(mac: [u8; 6], address: IpAddr) -> io::Result<Vec<u8>> {
     match address {
-        IpAddr::V4(address) => arp_request(mac, [0; 4], address.octets()),
+        IpAddr::V4(address) => build_arp_request(mac, [0; 4], address.octets()),
         IpAddr::V6(address) => {
             let ends = (Ipv6Addr::UNSPECIFIED, SOLICITED_NODES | Ipv6Addr::from_bits(address.to_bits() & 0xff_ffff));
-            multicast(mac, ends, (icmpv6::TYPE_NEIGHBOR_SOLICITATION, [0; 4]), &address.octets())
+            build_icmpv6_multicast(mac, ends, (icmpv6::TYPE_NEIGHBOR_SOLICITATION, [0; 4]), &address.octets())
         }
     }
 }
@@ -69,7 +69,7 @@ pub fn claim(frame: &[u8]) -> Option<(IpAddr, [u8; 6])> {
     }
 }
 
-fn arp_request(mac: [u8; 6], sender: [u8; 4], target: [u8; 4]) -> io::Result<Vec<u8>> {
+fn build_arp_request(mac: [u8; 6], sender: [u8; 4], target: [u8; 4]) -> io::Result<Vec<u8>> {
     let (mut frame, request) = (Vec::new(), ArpOperation::REQUEST);
     let arp = ArpPacket::new(ArpHardwareId::ETHERNET, EtherType::IPV4, request, &mac, &sender, &[0; 6], &target);
     let builder = PacketBuilder::ethernet2(mac, [0xff; 6]).arp(arp.map_err(io::Error::other)?);
@@ -77,7 +77,7 @@ fn arp_request(mac: [u8; 6], sender: [u8; 4], target: [u8; 4]) -> io::Result<Vec
     Ok(frame)
 }
 
-fn multicast(
+fn build_icmpv6_multicast(
     mac: [u8; 6],
     (from, to): (Ipv6Addr, Ipv6Addr),
     (kind, flags): (u8, [u8; 4]),

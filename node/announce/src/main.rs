@@ -25,20 +25,20 @@ const PROBE_MS: u64 = 100;
 const PROBE_MS_MAX: u64 = 10_000;
 
 fn main() -> ExitCode {
-    holdfast_cni::run(|call| if call.command == Command::Add { add(call).map(Some) } else { Ok(None) })
+    holdfast_cni::run(|call| if call.command == Command::Add { handle_add(call).map(Some) } else { Ok(None) })
 }
 
-fn add(call: &Call) -> Result<Value, Error> {
+fn handle_add(call: &Call) -> Result<Value, Error> {
     let (interface, netns) = (variable("CNI_IFNAME")?, variable("CNI_NETNS")?);
     let addresses: Vec<IpAddr> = call.previous_addresses(&interface)?.iter().map(IpNet::addr).collect();
     let directory = Directory(call.field::<Option<PathBuf>>(&["agentDir"])?.unwrap_or(Directory::DEFAULT.into()));
-    let hosts = announce(&netns, &interface, &addresses, probe_time(call)?)
+    let hosts = probe_and_announce(&netns, &interface, &addresses, read_probe_timeout(call)?)
         .map_err(|error| Code::Io.because(format!("cannot announce addresses on {interface} in {netns}: {error}")))?;
-    if hosts.is_empty() { Ok(call.config["prevResult"].clone()) } else { Err(conflict(&directory, &hosts)) }
+    if hosts.is_empty() { Ok(call.config["prevResult"].clone()) } else { Err(report_conflict(&directory, &hosts)) }
 }
 
 /// How long to probe. `None` if the probe is turned off.
-fn probe_time(call: &Call) -> Result<Option<Duration>, Error> {
+fn read_probe_timeout(call: &Call) -> Result<Option<Duration>, Error> {
     let millis = call.field::<Option<u64>>(&["probeTimeoutMs"])?.unwrap_or(PROBE_MS);
     if !(1..=PROBE_MS_MAX).contains(&millis) {
         let allowed = format!("1 to {PROBE_MS_MAX}; to turn the probe off, set probe to false");
@@ -48,7 +48,7 @@ fn probe_time(call: &Call) -> Result<Option<Duration>, Error> {
 }
 
 /// Announces nothing if any host answers the probe, and returns those that did.
-fn announce(netns: &str, interface: &str, addresses: &[IpAddr], wait: Option<Duration>) -> io::Result<Hosts> {
+fn probe_and_announce(netns: &str, interface: &str, addresses: &[IpAddr], wait: Option<Duration>) -> io::Result<Hosts> {
     setns(File::open(netns)?, CloneFlags::CLONE_NEWNET)?;
     let (lan, hosts) = match wait {
         Some(wait) => probe(interface, addresses, wait)?,
@@ -61,7 +61,7 @@ fn announce(netns: &str, interface: &str, addresses: &[IpAddr], wait: Option<Dur
 }
 
 /// Reports the hosts to the agent, and returns the error for the runtime.
-fn conflict(directory: &Directory, hosts: &Hosts) -> Error {
+fn report_conflict(directory: &Directory, hosts: &Hosts) -> Error {
     let text = |mac: &[u8; 6]| mac.map(|byte| format!("{byte:02x}")).join(":");
     let hosts = hosts.iter().map(|(address, mac)| (*address, text(mac)));
     let mut lines: Vec<String> =

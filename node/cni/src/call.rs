@@ -109,7 +109,7 @@ impl Call {
 }
 
 /// Adds the IP `version` to each item of `ips` for CNI versions before 1.0.0, and removes it for later ones.
-fn in_format_of(version: &str, mut result: Value) -> Value {
+fn convert_result(version: &str, mut result: Value) -> Value {
     let ips = result.get_mut("ips").and_then(Value::as_array_mut);
     for ip in ips.into_iter().flatten().filter_map(Value::as_object_mut) {
         if version < "1.0.0" {
@@ -134,7 +134,7 @@ pub fn run(plugin: impl FnOnce(&Call) -> Result<Option<Value>, Error>) -> ExitCo
             return Ok(Some(json!({"supportedVersions": VERSIONS})));
         }
         let call = Call::new(&command, config)?;
-        Ok(plugin(&call)?.map(|result| in_format_of(call.version, result)))
+        Ok(plugin(&call)?.map(|result| convert_result(call.version, result)))
     });
     let (mut output, code) = match answer {
         Ok(None) => return ExitCode::SUCCESS,

@@ -62,7 +62,7 @@ impl Directory {
     pub fn read_conflicts(&self) -> Vec<Conflict> {
         let read =
             |id: AttachmentId| serde_json::from_slice(&fs::read(self.conflicts().join(id.to_string())).ok()?).ok();
-        named_in(&self.conflicts()).into_iter().flatten().filter_map(read).collect()
+        list_attachment_ids(&self.conflicts()).into_iter().flatten().filter_map(read).collect()
     }
 
     /// The record of an attachment. A record torn by a power cut counts as missing: the controller has a copy.
@@ -76,7 +76,7 @@ impl Directory {
 
     /// All records.
     pub fn records(&self) -> io::Result<Vec<Record>> {
-        named_in(&self.journal())?.iter().filter_map(|id| self.record(id).transpose()).collect()
+        list_attachment_ids(&self.journal())?.iter().filter_map(|id| self.record(id).transpose()).collect()
     }
 
     /// Ends an attachment. This never waits for the agent.
@@ -87,11 +87,11 @@ impl Directory {
         File::create(self.spool().join(id.to_string()))?;
         File::open(self.spool())?.sync_all()?;
         // If the notification is lost, the agent finds the file with its next heartbeat.
-        drop(self.ring());
+        drop(self.notify_agent());
         Ok(())
     }
 
-    fn ring(&self) -> io::Result<usize> {
+    fn notify_agent(&self) -> io::Result<usize> {
         let socket = UnixDatagram::unbound()?;
         socket.set_nonblocking(true)?;
         socket.send_to(b"\n", self.bell())
@@ -104,12 +104,12 @@ impl Directory {
 
     /// The attachments in the spool.
     pub fn ended(&self) -> io::Result<BTreeSet<AttachmentId>> {
-        named_in(&self.spool())
+        list_attachment_ids(&self.spool())
     }
 }
 
 /// Parses the names of a folder's files as attachment IDs.
-fn named_in(folder: &Path) -> io::Result<BTreeSet<AttachmentId>> {
+fn list_attachment_ids(folder: &Path) -> io::Result<BTreeSet<AttachmentId>> {
     let entries = match fs::read_dir(folder) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(BTreeSet::new()),
         entries => entries?,

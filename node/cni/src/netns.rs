@@ -6,14 +6,14 @@ use rustix::fs::{FsWord, statfs};
 use rustix::io::Errno;
 
 /// The file system type of namespaces in statfs(2).
-const NSFS: FsWord = 0x6e73_6673;
+const NSFS_MAGIC: FsWord = 0x6e73_6673;
 
 /// Whether a network namespace exists. `None` if this process cannot tell.
 pub fn has_namespace(path: &str) -> Option<bool> {
     // The agent sees only its own container's processes, and a namespace can outlive the process that names it.
     let folder = Path::new(path).parent().filter(|folder| folder.is_absolute() && !folder.starts_with("/proc"))?;
     match statfs(path) {
-        Ok(found) => Some(found.f_type == NSFS),
+        Ok(found) => Some(found.f_type == NSFS_MAGIC),
         // Without the folder, this process's container may only lack a mount.
         Err(Errno::NOENT) if folder.exists() => Some(false),
         Err(_) => None,

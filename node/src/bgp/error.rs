@@ -50,7 +50,7 @@ pub enum Error {
 
 impl Error {
     /// The NOTIFICATION to send to the router for this error, if any.
-    pub fn notification(&self) -> Option<BgpNotificationMessage> {
+    pub fn to_notification(&self) -> Option<BgpNotificationMessage> {
         use BgpNotificationMessage as Notification;
         let value = Box::default();
         Some(match self {

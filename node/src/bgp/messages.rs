@@ -45,7 +45,7 @@ pub enum Received {
 }
 
 /// Takes the first message out of a buffer, if it is complete. A NOTIFICATION is an error.
-pub fn take(buffer: &mut Vec<u8>) -> Result<Option<Received>, Error> {
+pub fn take_message(buffer: &mut Vec<u8>) -> Result<Option<Received>, Error> {
     let Some(&[.., high, low, kind]) = buffer.first_chunk::<19>() else { return Ok(None) };
     let length = u16::from_be_bytes([high, low]);
     if !(BGP_MIN_MESSAGE_LENGTH..=BGP_MAX_MESSAGE_LENGTH).contains(&length) {
@@ -81,22 +81,22 @@ pub fn parse(bytes: &[u8]) -> Result<BgpMessage, Error> {
     Ok(BgpMessage::parse(&mut SliceReader::new(bytes), &mut context)?)
 }
 
-pub fn put(buffer: &mut Vec<u8>, message: &BgpMessage) {
+pub fn write_message(buffer: &mut Vec<u8>, message: &BgpMessage) {
     message.write(buffer).expect("the speaker's messages are short");
 }
 
-fn family(peering: &Peering) -> AddressType {
+fn address_family(peering: &Peering) -> AddressType {
     if peering.address.is_ipv4() { AddressType::Ipv4Unicast } else { AddressType::Ipv6Unicast }
 }
 
 /// The OPEN that asks a router to keep the routes for `restart_time` after the connection is closed.
-pub fn open(peering: &Peering, has_restarted: bool, restart_time: Duration) -> BgpMessage {
+pub fn build_open(peering: &Peering, has_restarted: bool, restart_time: Duration) -> BgpMessage {
     let seconds = u16::try_from(restart_time.as_secs()).unwrap_or(u16::MAX).min(RESTART_SECONDS_MAX);
     // The kernel forwards without the agent. The End-of-RIB right after the OPEN removes stale routes.
-    let forwarding = [GracefulRestartAddressFamily::new(true, family(peering))];
+    let forwarding = [GracefulRestartAddressFamily::new(true, address_family(peering))];
     let graceful_restart = GracefulRestartCapability::new(has_restarted, false, seconds, forwarding);
     let capabilities = BgpOpenMessageParameter::new_capabilities([
-        BgpCapability::MultiProtocolExtensions(MultiProtocolExtensionsCapability::new(family(peering))),
+        BgpCapability::MultiProtocolExtensions(MultiProtocolExtensionsCapability::new(address_family(peering))),
         BgpCapability::RouteRefresh,
         BgpCapability::FourOctetAs(FourOctetAsCapability::new(peering.local_asn)),
         BgpCapability::GracefulRestartCapability(graceful_restart),
@@ -115,7 +115,7 @@ pub struct Capabilities {
 }
 
 /// Checks a router's OPEN.
-pub fn accept(peering: &Peering, open: &BgpOpenMessage) -> Result<Capabilities, Error> {
+pub fn validate_open(peering: &Peering, open: &BgpOpenMessage) -> Result<Capabilities, Error> {
     if open.my_asn4() != peering.asn {
         return Err(Error::PeerAsn { found: open.my_asn4(), expected: peering.asn });
     }
@@ -128,7 +128,7 @@ pub fn accept(peering: &Peering, open: &BgpOpenMessage) -> Result<Capabilities, 
             BgpCapability::FourOctetAs(_) => offered.four_octet_as = true,
             BgpCapability::GracefulRestartCapability(restart) => {
                 offered.graceful_restart = true;
-                if restart.address_families().iter().any(|it| it.address_type() == family(peering)) {
+                if restart.address_families().iter().any(|it| it.address_type() == address_family(peering)) {
                     offered.restart_time = Duration::from_secs(restart.time().into());
                 }
             }
@@ -139,7 +139,7 @@ pub fn accept(peering: &Peering, open: &BgpOpenMessage) -> Result<Capabilities, 
     if families.is_empty() {
         families.push(AddressType::Ipv4Unicast);
     }
-    if !families.contains(&family(peering)) {
+    if !families.contains(&address_family(peering)) {
         return Err(Error::Family(if peering.address.is_ipv4() { "IPv4" } else { "IPv6" }));
     }
     Ok(offered)
@@ -149,12 +149,12 @@ pub fn accept(peering: &Peering, open: &BgpOpenMessage) -> Result<Capabilities, 
 ///
 /// It wraps around, because all later placements would tie if it stopped at zero. A move across the wrap, once in four
 /// billion revisions, only waits until the stale route is gone.
-pub fn med(epoch: u64) -> u32 {
+pub fn med_for_epoch(epoch: u64) -> u32 {
     MED_MAX - u32::try_from(epoch % u64::from(MED_MAX)).expect("the remainder fits")
 }
 
 /// The UPDATE with the host route of an address. `None` unless that is unicast, and of the next hop's family.
-pub fn announcement(
+pub fn build_announcement(
     peering: &Peering,
     offered: Capabilities,
     next_hop: IpAddr,
@@ -165,7 +165,7 @@ pub fn announcement(
     let long_path = || [As4PathSegment::new(AsPathSegmentType::AsSequence, [asn])];
     let mut values = vec![
         PathAttributeValue::Origin(Origin::IGP),
-        PathAttributeValue::MultiExitDiscriminator(MultiExitDiscriminator::new(med(epoch))),
+        PathAttributeValue::MultiExitDiscriminator(MultiExitDiscriminator::new(med_for_epoch(epoch))),
     ];
     if is_internal {
         values.push(PathAttributeValue::AsPath(AsPath::As4PathSegments(Box::default())));
@@ -181,7 +181,7 @@ pub fn announcement(
         }
     }
     let mut reachable = Vec::new();
-    match (next_hop, Nlri::of(address)?) {
+    match (next_hop, Nlri::from_address(address)?) {
         (IpAddr::V4(next_hop), Nlri::V4(nlri)) => {
             values.push(PathAttributeValue::NextHop(NextHop::new(next_hop)));
             reachable.push(nlri);
@@ -194,31 +194,31 @@ pub fn announcement(
     }
     // RFC 4271 asks for this order.
     values.sort_by_key(|value| value.path_attribute_type().map(u8::from).ok());
-    Some(update(Vec::new(), values, reachable))
+    Some(build_update(Vec::new(), values, reachable))
 }
 
 /// The UPDATE that withdraws the host route of an address. `None` unless that is unicast.
-pub fn withdrawal(address: IpAddr) -> Option<BgpMessage> {
-    Some(match Nlri::of(address)? {
-        Nlri::V4(nlri) => update(vec![nlri], Vec::new(), Vec::new()),
-        Nlri::V6(nlri) => unreachable_ipv6(Box::new([nlri])),
+pub fn build_withdrawal(address: IpAddr) -> Option<BgpMessage> {
+    Some(match Nlri::from_address(address)? {
+        Nlri::V4(nlri) => build_update(vec![nlri], Vec::new(), Vec::new()),
+        Nlri::V6(nlri) => build_ipv6_withdrawal(Box::new([nlri])),
     })
 }
 
 /// The UPDATE after which a router drops the stale routes of the previous session.
-pub fn end_of_rib(peering: &Peering) -> BgpMessage {
+pub fn build_end_of_rib(peering: &Peering) -> BgpMessage {
     if peering.address.is_ipv4() {
-        update(Vec::new(), Vec::new(), Vec::new())
+        build_update(Vec::new(), Vec::new(), Vec::new())
     } else {
-        unreachable_ipv6(Box::default())
+        build_ipv6_withdrawal(Box::default())
     }
 }
 
-fn unreachable_ipv6(nlri: Box<[Ipv6UnicastAddress]>) -> BgpMessage {
-    update(Vec::new(), vec![PathAttributeValue::MpUnreach(MpUnreach::Ipv6Unicast { nlri })], Vec::new())
+fn build_ipv6_withdrawal(nlri: Box<[Ipv6UnicastAddress]>) -> BgpMessage {
+    build_update(Vec::new(), vec![PathAttributeValue::MpUnreach(MpUnreach::Ipv6Unicast { nlri })], Vec::new())
 }
 
-fn update(
+fn build_update(
     withdrawn: Vec<Ipv4UnicastAddress>,
     values: Vec<PathAttributeValue>,
     reachable: Vec<Ipv4UnicastAddress>,
@@ -238,7 +238,7 @@ enum Nlri {
 }
 
 impl Nlri {
-    fn of(address: IpAddr) -> Option<Nlri> {
+    fn from_address(address: IpAddr) -> Option<Nlri> {
         Some(match address {
             IpAddr::V4(four) => Nlri::V4(Ipv4UnicastAddress::new(None, Ipv4Unicast::from_net(four.into()).ok()?)),
             IpAddr::V6(six) => Nlri::V6(Ipv6UnicastAddress::new(None, Ipv6Unicast::from_net(six.into()).ok()?)),

@@ -59,14 +59,14 @@ impl Desired {
     }
 
     /// Whether the peer is still wanted with these settings.
-    fn has(&self, config: &BgpConfig, peer: &Peer) -> bool {
+    fn has_peer(&self, config: &BgpConfig, peer: &Peer) -> bool {
         self.stop.is_none()
             && (self.config.local_asn, &self.config.router_id) == (config.local_asn, &config.router_id)
             && self.peers().contains(peer)
     }
 }
 
-pub fn key(peer: &Peer) -> PeerKey {
+pub fn peer_key(peer: &Peer) -> PeerKey {
     (peer.address.clone(), peer.port)
 }
 
@@ -74,13 +74,13 @@ pub fn key(peer: &Peer) -> PeerKey {
 pub async fn run(config: BgpConfig, peer: Peer, mut desired: watch::Receiver<Desired>, statuses: Arc<Statuses>) {
     let task = Task { config, peer, statuses };
     match Peering::new(&task.config, &task.peer) {
-        Ok(peering) => task.keep_up(&peering, &mut desired).await,
+        Ok(peering) => task.maintain_session(&peering, &mut desired).await,
         Err(error) => {
-            task.report(State::Idle, &error.to_string());
-            task.unwanted(&mut desired).await;
+            task.report_state(State::Idle, &error.to_string());
+            task.wait_until_removed(&mut desired).await;
         }
     }
-    task.statuses.set(&key(&task.peer), None);
+    task.statuses.set(&peer_key(&task.peer), None);
 }
 
 struct Task {
@@ -90,37 +90,37 @@ struct Task {
 }
 
 impl Task {
-    async fn keep_up(&self, peering: &Peering, desired: &mut watch::Receiver<Desired>) {
+    async fn maintain_session(&self, peering: &Peering, desired: &mut watch::Receiver<Desired>) {
         // A new session would stop the router's restart timer, which bounds the routes of the previous agent.
-        self.report(State::Idle, "the agent does not know its egress IPs yet");
-        drop(desired.wait_for(|it| it.routes.is_some() || !it.has(&self.config, &self.peer)).await);
+        self.report_state(State::Idle, "the agent does not know its egress IPs yet");
+        drop(desired.wait_for(|it| it.routes.is_some() || !it.has_peer(&self.config, &self.peer)).await);
         let (mut failures, mut has_restarted, mut last_error) = (0_u32, true, String::new());
         let mut router_restart_end = Instant::now();
         loop {
             self.wait_for_other_daemon(peering, desired).await;
-            let open = messages::open(peering, has_restarted, RESTART_TIME);
+            let open = messages::build_open(peering, has_restarted, RESTART_TIME);
             // Each change costs a pass of the data plane and a report, so a peer that keeps failing stays `Idle`.
             let progress = |state: State| {
                 if last_error.is_empty() {
-                    self.report(state, "");
+                    self.report_state(state, "");
                 }
             };
             let attempt = tokio::select! {
                 biased;
-                () = self.unwanted(desired) => return,
+                () = self.wait_until_removed(desired) => return,
                 attempt = BgpSession::establish(peering, &open, progress) => attempt,
             };
             let (error, failed) = match attempt {
                 Ok(mut session) => {
                     info!(peer = %peering.address, "the BGP session is established");
-                    let lacks_restart_helper = !session.offered.graceful_restart;
+                    let lacks_restart_helper = !session.capabilities.graceful_restart;
                     self.set_status(&BgpPeerStatus {
                         lacks_restart_helper,
                         ..self.build_status(State::Established, "")
                     });
                     let began = Instant::now();
-                    let Some(error) = self.serve(peering, &mut session, desired).await else {
-                        return end(peering, session, desired).await;
+                    let Some(error) = self.serve_session(peering, &mut session, desired).await else {
+                        return end_session(peering, session, desired).await;
                     };
                     // RFC 4724: only a connection that the router ends without a NOTIFICATION begins its restart.
                     let is_restart = match &error {
@@ -128,7 +128,7 @@ impl Task {
                         other => matches!(other, Error::Closed),
                     };
                     router_restart_end =
-                        Instant::now() + if is_restart { session.offered.restart_time } else { Duration::ZERO };
+                        Instant::now() + if is_restart { session.capabilities.restart_time } else { Duration::ZERO };
                     has_restarted = false;
                     last_error.clear();
                     // A router that ends each session at once, as for a prefix limit, must not cause a tight reconnect
@@ -148,9 +148,9 @@ impl Task {
             let is_router_restarting = Instant::now() < router_restart_end;
             self.set_status(&BgpPeerStatus { is_router_restarting, ..self.build_status(State::Idle, &last_error) });
             if let Some(session) = failed {
-                session.close(error.notification()).await;
+                session.close(error.to_notification()).await;
             }
-            drop(timeout(BACKOFF.delay_after(failures), self.unwanted(desired)).await);
+            drop(timeout(BACKOFF.delay_after(failures), self.wait_until_removed(desired)).await);
             failures = failures.saturating_add(1);
         }
     }
@@ -167,14 +167,14 @@ impl Task {
             }
             let idle = self.build_status(State::Idle, &Error::OtherDaemon.to_string());
             self.set_status(&BgpPeerStatus { has_other_daemon: true, ..idle });
-            if timeout(OTHER_DAEMON_INTERVAL, self.unwanted(desired)).await.is_ok() {
+            if timeout(OTHER_DAEMON_INTERVAL, self.wait_until_removed(desired)).await.is_ok() {
                 return;
             }
         }
     }
 
     /// Announces the routes as they change. Returns the session's error, or `None` once the peer is unwanted.
-    async fn serve(
+    async fn serve_session(
         &self,
         peering: &Peering,
         session: &mut BgpSession<'_>,
@@ -186,9 +186,9 @@ impl Task {
                 if desired.contested.contains(&peering.address.ip()) {
                     return Some(Error::OtherDaemon);
                 }
-                (desired.routes.clone().unwrap_or_default(), desired.has(&self.config, &self.peer))
+                (desired.routes.clone().unwrap_or_default(), desired.has_peer(&self.config, &self.peer))
             };
-            session.announce(&routes);
+            session.announce_routes(&routes);
             if !is_wanted {
                 return None;
             }
@@ -199,16 +199,16 @@ impl Task {
         }
     }
 
-    async fn unwanted(&self, desired: &mut watch::Receiver<Desired>) {
-        drop(desired.wait_for(|it| !it.has(&self.config, &self.peer)).await);
+    async fn wait_until_removed(&self, desired: &mut watch::Receiver<Desired>) {
+        drop(desired.wait_for(|it| !it.has_peer(&self.config, &self.peer)).await);
     }
 
-    fn report(&self, state: State, error: &str) {
+    fn report_state(&self, state: State, error: &str) {
         self.set_status(&self.build_status(state, error));
     }
 
     fn set_status(&self, status: &BgpPeerStatus) {
-        self.statuses.set(&key(&self.peer), Some(status));
+        self.statuses.set(&peer_key(&self.peer), Some(status));
     }
 
     fn build_status(&self, state: State, error: &str) -> BgpPeerStatus {
@@ -227,7 +227,7 @@ impl Task {
 }
 
 /// Ends the session of a peer that is no longer wanted.
-async fn end(peering: &Peering, session: BgpSession<'_>, desired: &watch::Receiver<Desired>) {
+async fn end_session(peering: &Peering, session: BgpSession<'_>, desired: &watch::Receiver<Desired>) {
     let (stop, routes) = {
         let desired = desired.borrow();
         (desired.stop, desired.routes.clone().unwrap_or_default())
@@ -250,7 +250,7 @@ async fn end(peering: &Peering, session: BgpSession<'_>, desired: &watch::Receiv
 /// Opens and closes one more session, because only an OPEN can change the restart time. The router keeps the routes
 /// meanwhile, for the restart time of the previous session. Returns whether that has worked.
 async fn extend_restart(peering: &Peering, routes: &Routes, time: Duration) -> bool {
-    let open = messages::open(peering, true, time);
+    let open = messages::build_open(peering, true, time);
     let connecting = async {
         loop {
             if let Ok(session) = BgpSession::establish(peering, &open, drop).await {
@@ -260,7 +260,7 @@ async fn extend_restart(peering: &Peering, routes: &Routes, time: Duration) -> b
         }
     };
     let Ok(mut session) = timeout(RESTART_TIME, connecting).await else { return false };
-    session.announce(routes);
+    session.announce_routes(routes);
     let has_lasted = timeout(SETTLE_TIME, session.serve()).await.is_err();
     session.close(None).await;
     has_lasted

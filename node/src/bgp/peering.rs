@@ -52,7 +52,7 @@ impl Peering {
         })
     }
 
-    pub fn carries(&self, address: IpAddr) -> bool {
+    pub fn has_family_of(&self, address: IpAddr) -> bool {
         address.is_ipv4() == self.address.is_ipv4()
     }
 }

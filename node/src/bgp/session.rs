@@ -30,10 +30,10 @@ pub struct BgpSession<'a> {
     inbox: Vec<u8>,
     outbox: Vec<u8>,
     hold_time: Duration,
-    hold_ends: Instant,
+    hold_deadline: Instant,
     /// `None` until the router's OPEN is accepted.
     next_keepalive: Option<Instant>,
-    pub offered: Capabilities,
+    pub capabilities: Capabilities,
     /// `None` until the End-of-RIB is sent.
     announced: Option<Routes>,
 }
@@ -55,25 +55,25 @@ impl<'a> BgpSession<'a> {
             inbox: Vec::with_capacity(4096),
             outbox: Vec::new(),
             hold_time,
-            hold_ends: Instant::now() + hold_time,
+            hold_deadline: Instant::now() + hold_time,
             next_keepalive: None,
-            offered: Capabilities::default(),
+            capabilities: Capabilities::default(),
             announced: None,
         };
         match session.handshake(open, report).await {
             Ok(()) => Ok(session),
             Err(error) => {
-                session.close(error.notification()).await;
+                session.close(error.to_notification()).await;
                 Err(error)
             }
         }
     }
 
     async fn handshake(&mut self, open: &BgpMessage, report: impl Fn(State)) -> Result<(), Error> {
-        messages::put(&mut self.outbox, open);
+        messages::write_message(&mut self.outbox, open);
         report(State::OpenSent);
         let Received::Open(answer) = self.receive().await? else { return Err(Error::OutOfOrder) };
-        self.offered = messages::accept(self.peering, &answer)?;
+        self.capabilities = messages::validate_open(self.peering, &answer)?;
         self.hold_time = self.hold_time.min(Duration::from_secs(answer.hold_time().into()));
         self.send_keepalive();
         report(State::OpenConfirm);
@@ -82,13 +82,15 @@ impl<'a> BgpSession<'a> {
     }
 
     /// Queues UPDATEs for the changes since the last call. The first call ends with the End-of-RIB.
-    pub fn announce(&mut self, routes: &Routes) {
+    pub fn announce_routes(&mut self, routes: &Routes) {
         let mut routes = routes.clone();
-        routes.retain(|address, _| self.peering.carries(*address));
+        routes.retain(|address, _| self.peering.has_family_of(*address));
         let is_first = self.announced.is_none();
         let before = self.announced.take().unwrap_or_default();
-        for message in before.keys().filter(|it| !routes.contains_key(*it)).filter_map(|it| messages::withdrawal(*it)) {
-            messages::put(&mut self.outbox, &message);
+        for message in
+            before.keys().filter(|it| !routes.contains_key(*it)).filter_map(|it| messages::build_withdrawal(*it))
+        {
+            messages::write_message(&mut self.outbox, &message);
         }
         for (address, epoch) in &routes {
             if before.get(address) != Some(epoch) {
@@ -96,14 +98,14 @@ impl<'a> BgpSession<'a> {
             }
         }
         if is_first {
-            messages::put(&mut self.outbox, &messages::end_of_rib(self.peering));
+            messages::write_message(&mut self.outbox, &messages::build_end_of_rib(self.peering));
         }
         self.announced = Some(routes);
     }
 
     /// Whether the router has routes that it would keep through a graceful restart.
     pub fn has_routes_to_keep(&self) -> bool {
-        self.offered.graceful_restart && self.announced.as_ref().is_some_and(|routes| !routes.is_empty())
+        self.capabilities.graceful_restart && self.announced.as_ref().is_some_and(|routes| !routes.is_empty())
     }
 
     /// Keeps the session up, and returns why it has failed.
@@ -125,7 +127,7 @@ impl<'a> BgpSession<'a> {
     /// With a NOTIFICATION the router drops the routes at once. Without one it keeps them for the restart time.
     pub async fn close(mut self, notification: Option<BgpNotificationMessage>) {
         if let Some(notification) = notification {
-            messages::put(&mut self.outbox, &BgpMessage::Notification(notification));
+            messages::write_message(&mut self.outbox, &BgpMessage::Notification(notification));
         }
         let closing = async {
             self.stream.write_all(&self.outbox).await?;
@@ -137,24 +139,26 @@ impl<'a> BgpSession<'a> {
     }
 
     fn send_route(&mut self, address: IpAddr, epoch: u64) {
-        if let Some(message) = messages::announcement(self.peering, self.offered, self.next_hop, address, epoch) {
-            messages::put(&mut self.outbox, &message);
+        if let Some(message) =
+            messages::build_announcement(self.peering, self.capabilities, self.next_hop, address, epoch)
+        {
+            messages::write_message(&mut self.outbox, &message);
         }
     }
 
     fn send_keepalive(&mut self) {
-        messages::put(&mut self.outbox, &BgpMessage::KeepAlive);
+        messages::write_message(&mut self.outbox, &BgpMessage::KeepAlive);
         self.next_keepalive = Some(Instant::now() + self.hold_time / 3);
     }
 
     /// Sends queued messages and KEEPALIVEs until the router's next message is complete.
     async fn receive(&mut self) -> Result<Received, Error> {
         loop {
-            if let Some(received) = messages::take(&mut self.inbox)? {
-                self.hold_ends = Instant::now() + self.hold_time;
+            if let Some(received) = messages::take_message(&mut self.inbox)? {
+                self.hold_deadline = Instant::now() + self.hold_time;
                 return Ok(received);
             }
-            let (hold_ends, keepalive) = (self.hold_ends, self.next_keepalive);
+            let (hold_ends, keepalive) = (self.hold_deadline, self.next_keepalive);
             let (mut reader, mut writer) = self.stream.split();
             // The hold timer comes last, because messages that arrived while this thread was descheduled still count.
             tokio::select! {

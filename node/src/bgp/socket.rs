@@ -38,7 +38,7 @@ nix::setsockopt_impl!(
 );
 
 pub async fn connect(peering: &Peering) -> Result<TcpStream, Error> {
-    let socket = open(peering)?;
+    let socket = open_socket(peering)?;
     if !peering.password.is_empty() {
         setsockopt(&socket, TcpMd5Sig, &tcp_md5sig(peering.address.ip(), &peering.password)).map_err(Error::Md5)?;
     }
@@ -49,7 +49,7 @@ pub async fn connect(peering: &Peering) -> Result<TcpStream, Error> {
     })
 }
 
-fn open(peering: &Peering) -> io::Result<TcpSocket> {
+fn open_socket(peering: &Peering) -> io::Result<TcpSocket> {
     let socket = if peering.address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     match peering.ttl {
         Some(ttl) if peering.address.is_ipv4() => sockopt::set_ip_ttl(&socket, ttl.into())?,

@@ -44,7 +44,7 @@ impl Speaker {
     ///
     /// No session begins before the first call. That call must have all IPs that the Node still hosts, because it
     /// ends the graceful restart of the previous agent.
-    pub fn announce(&self, routes: BTreeMap<IpAddr, u64>) {
+    pub fn announce_routes(&self, routes: BTreeMap<IpAddr, u64>) {
         self.desired.send_if_modified(|desired| {
             let before = desired.routes.replace(Arc::new(routes));
             before != desired.routes
@@ -58,13 +58,13 @@ impl Speaker {
     }
 
     /// The state of each configured peer, in the order of their addresses as text.
-    pub fn peers(&self) -> Vec<BgpPeerStatus> {
-        self.statuses.all()
+    pub fn peer_statuses(&self) -> Vec<BgpPeerStatus> {
+        self.statuses.snapshot()
     }
 
-    /// Calls a function on the speaker's thread whenever [`Speaker::peers`] has changed. It must not block.
+    /// Calls a function on the speaker's thread whenever [`Speaker::peer_statuses`] has changed. It must not block.
     pub fn on_change(&self, listener: impl Fn() + Send + Sync + 'static) {
-        self.statuses.listen(Box::new(listener));
+        self.statuses.add_listener(Box::new(listener));
     }
 
     /// Ends all sessions permanently. The routers keep the routes for `restart`, or else drop them at once.
@@ -91,7 +91,7 @@ async fn run(mut desired: watch::Receiver<Desired>, statuses: Arc<Statuses>) {
                 break;
             }
             for peer in desired.peers() {
-                let key = peer::key(peer);
+                let key = peer::peer_key(peer);
                 if running.insert(key.clone()) {
                     let task = peer::run(desired.config.clone(), peer.clone(), watched.clone(), statuses.clone());
                     tasks.spawn(async move {

@@ -27,11 +27,11 @@ pub struct Statuses {
 }
 
 impl Statuses {
-    pub fn all(&self) -> Vec<BgpPeerStatus> {
+    pub fn snapshot(&self) -> Vec<BgpPeerStatus> {
         self.peers.lock().values().cloned().collect()
     }
 
-    pub fn listen(&self, listener: Listener) {
+    pub fn add_listener(&self, listener: Listener) {
         self.listeners.lock().push(listener);
     }
 

@@ -11,7 +11,7 @@ use netgauze_bgp_pkt::BgpMessage;
 use netgauze_bgp_pkt::capabilities::BgpCapability;
 
 use super::Speaker;
-use super::messages::{self, Capabilities, Received, med};
+use super::messages::{self, Capabilities, Received, med_for_epoch};
 use super::peering::Peering;
 
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -43,7 +43,7 @@ fn peering(config: &BgpConfig) -> Peering {
 
 fn body(message: &BgpMessage) -> Vec<u8> {
     let mut bytes = Vec::new();
-    messages::put(&mut bytes, message);
+    messages::write_message(&mut bytes, message);
     bytes.split_off(19)
 }
 
@@ -52,7 +52,7 @@ fn start() -> (Speaker, TcpListener) {
     let (speaker, listener) = (Speaker::start().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
     rustix::net::sockopt::set_socket_timeout(&listener, rustix::net::sockopt::Timeout::Recv, Some(PATIENCE)).unwrap();
     speaker.configure(config("127.0.0.1", listener.local_addr().unwrap().port(), 4_200_000_001, 65_001));
-    speaker.announce([(ip("192.0.2.1"), 7), (ip("2001:db8::1"), 7)].into());
+    speaker.announce_routes([(ip("192.0.2.1"), 7), (ip("2001:db8::1"), 7)].into());
     (speaker, listener)
 }
 
@@ -60,8 +60,8 @@ fn start() -> (Speaker, TcpListener) {
 fn expect_error(speaker: &Speaker, words: &str) {
     let (sender, changes) = mpsc::channel();
     speaker.on_change(move || sender.send(()).unwrap_or_default());
-    while !speaker.peers().iter().any(|peer| peer.error.contains(words)) {
-        assert!(changes.recv_timeout(PATIENCE).is_ok(), "{:?}", speaker.peers());
+    while !speaker.peer_statuses().iter().any(|peer| peer.error.contains(words)) {
+        assert!(changes.recv_timeout(PATIENCE).is_ok(), "{:?}", speaker.peer_statuses());
     }
 }
 
@@ -85,7 +85,7 @@ impl Router {
             }
         }
         let own = peering(&config("127.0.0.1", 179, asn, 4_200_000_001));
-        router.send(1, &body(&messages::open(&own, false, PATIENCE)));
+        router.send(1, &body(&messages::build_open(&own, false, PATIENCE)));
         router
     }
 
@@ -126,14 +126,14 @@ impl Router {
 fn routes_follow_the_placements_and_a_stop_withdraws_them() {
     let (speaker, listener) = start();
     let mut router = Router::establish(&listener);
-    let status = &speaker.peers()[0];
+    let status = &speaker.peer_statuses()[0];
     assert_eq!((status.state.as_str(), status.ipv4, status.ipv6), ("Established", true, false));
     router.send(UPDATE, b"not a route");
     router.send(ROUTE_REFRESH, &hex("0001 00 01"));
     router.expect(UPDATE, ROUTE);
-    speaker.announce([(ip("192.0.2.1"), 8)].into());
+    speaker.announce_routes([(ip("192.0.2.1"), 8)].into());
     router.expect(UPDATE, &ROUTE.replace("fffffff6", "fffffff5"));
-    speaker.announce([].into());
+    speaker.announce_routes([].into());
     router.expect(UPDATE, "0005 20c0000201 0000");
     speaker.stop(None);
     router.expect(NOTIFICATION, "06 02");
@@ -172,13 +172,13 @@ fn a_peer_that_keeps_failing_keeps_its_status() {
     Router::accept(&listener, 65_002).expect(NOTIFICATION, "02 02");
     expect_error(&speaker, "the router has ASN 65002");
     let _retry = Router::accept(&listener, 65_001);
-    assert_eq!(speaker.peers()[0].state, "Idle");
+    assert_eq!(speaker.peer_statuses()[0].state, "Idle");
 }
 
 #[test]
 fn a_router_that_demands_a_longer_hold_time_is_explained() {
     let mut notification = [vec![0xff; 16], hex("0017 03 02 06 0003")].concat();
-    let error = messages::take(&mut notification).err().unwrap();
+    let error = messages::take_message(&mut notification).err().unwrap();
     assert!(error.to_string().contains("lower the router's minimum hold time"), "{error}");
 }
 
@@ -186,9 +186,9 @@ fn a_router_that_demands_a_longer_hold_time_is_explained() {
 fn a_hold_time_below_three_seconds_is_refused() {
     let own = peering(&config("127.0.0.1", 179, 1, 1));
     for hold_seconds in 0..5 {
-        let open = messages::open(&Peering { hold_seconds, ..own.clone() }, false, PATIENCE);
+        let open = messages::build_open(&Peering { hold_seconds, ..own.clone() }, false, PATIENCE);
         let BgpMessage::Open(open) = open else { panic!("no OPEN") };
-        assert_eq!(messages::accept(&own, &open).is_ok(), hold_seconds >= 3, "{hold_seconds}");
+        assert_eq!(messages::validate_open(&own, &open).is_ok(), hold_seconds >= 3, "{hold_seconds}");
     }
 }
 
@@ -208,20 +208,23 @@ fn updates_suit_the_family_and_the_router() {
     let route = |local_asn, four_octet_as, next_hop: &str, address: &str| {
         let peering = peering(&config(next_hop, 179, local_asn, 65_001));
         let offered = Capabilities { four_octet_as, ..Capabilities::default() };
-        body(&messages::announcement(&peering, offered, ip(next_hop), ip(address), 7).unwrap())
+        body(&messages::build_announcement(&peering, offered, ip(next_hop), ip(address), 7).unwrap())
     };
     let internal = "0000 003e 40010100 400200 800404fffffff6 40050400000064 \
         800e26 0002 01 10 fd000000000000000000000000000001 00 80 20010db8000000000000000000000001";
     assert_eq!(route(65_001, true, "fd00::1", "2001:db8::1"), hex(internal));
     let two_octets = "0000 0022 40010100 40020402015ba0 4003040a000001 800404fffffff6 c011060201fa56ea01 20c0000201";
     assert_eq!(route(4_200_000_001, false, "10.0.0.1", "192.0.2.1"), hex(two_octets));
-    assert_eq!(body(&messages::end_of_rib(&peering(&config("fd00::1", 179, 1, 2)))), hex("0000 0006 800f03 0002 01"));
+    assert_eq!(
+        body(&messages::build_end_of_rib(&peering(&config("fd00::1", 179, 1, 2)))),
+        hex("0000 0006 800f03 0002 01")
+    );
 }
 
 #[test]
 fn a_newer_epoch_has_a_lower_med_beyond_32_bits_too() {
     for epoch in [0, 1 << 31, 1 << 32, 1 << 40] {
-        assert!(med(epoch + 1) < med(epoch), "{epoch}");
+        assert!(med_for_epoch(epoch + 1) < med_for_epoch(epoch), "{epoch}");
     }
 }
 
@@ -229,12 +232,12 @@ fn a_newer_epoch_has_a_lower_med_beyond_32_bits_too() {
 fn a_message_is_taken_only_when_whole_and_of_a_legal_length() {
     let mut buffer = Vec::new();
     for byte in [vec![0xff; 16], hex("0017 02 0000 0000")].concat() {
-        assert!(matches!(messages::take(&mut buffer), Ok(None)));
+        assert!(matches!(messages::take_message(&mut buffer), Ok(None)));
         buffer.push(byte);
     }
-    assert!(matches!(messages::take(&mut buffer), Ok(Some(Received::Update))));
+    assert!(matches!(messages::take_message(&mut buffer), Ok(Some(Received::Update))));
     assert!(buffer.is_empty());
     for header in ["0000 02", "0012 04", "1001 02", "0013 09"] {
-        assert!(messages::take(&mut [vec![0xff; 16], hex(header)].concat()).is_err(), "{header}");
+        assert!(messages::take_message(&mut [vec![0xff; 16], hex(header)].concat()).is_err(), "{header}");
     }
 }

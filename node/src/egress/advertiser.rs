@@ -18,9 +18,9 @@ use prost::Message;
 use tracing::warn;
 
 use super::fence::{Epochs, Fence};
-use super::lifetimes::{Lifetimes, Placed};
+use super::lifetimes::{Lifetimes, LinkAddresses};
 use super::options::GatewayOptions;
-use super::peering::Peering;
+use super::peering::BgpHealth;
 use crate::bgp::Speaker;
 use crate::files;
 use crate::netlink::ip::Family;
@@ -31,7 +31,7 @@ const OWN_LINK: &str = "veth-holdfast";
 /// No daemon reads that link, so its addresses may outlast the lease, and need few renewals.
 const LINGER: Duration = Duration::from_secs(30);
 /// The wake-up interval while there is nothing to renew.
-const IDLE: Duration = Duration::from_mins(1);
+const IDLE_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The IPs that the fence allows, and the end of their lease.
 #[derive(Clone)]
@@ -41,12 +41,12 @@ struct Permit {
 }
 
 impl Permit {
-    fn of(fence: &Fence) -> Permit {
-        Permit { carried: fence.carried().clone(), end: Permit::end(fence) }
+    fn from_fence(fence: &Fence) -> Permit {
+        Permit { carried: fence.allowed_ips().clone(), end: Permit::end(fence) }
     }
 
     fn end(fence: &Fence) -> Option<Instant> {
-        fence.lease_end().filter(|_| !fence.carried().is_empty())
+        fence.lease_end().filter(|_| !fence.allowed_ips().is_empty())
     }
 }
 
@@ -58,13 +58,13 @@ pub struct Permits {
 
 impl Permits {
     /// A handle that discards its updates, for an agent that has no advertiser.
-    pub fn unread(fence: &Fence) -> Permits {
-        Permits { thread: channel().0, last: Permit::of(fence) }
+    pub fn disconnected(fence: &Fence) -> Permits {
+        Permits { thread: channel().0, last: Permit::from_fence(fence) }
     }
 
-    pub fn follow(&mut self, fence: &Fence) {
-        if self.last.end != Permit::end(fence) || self.last.carried != *fence.carried() {
-            self.last = Permit::of(fence);
+    pub fn update_from_fence(&mut self, fence: &Fence) {
+        if self.last.end != Permit::end(fence) || self.last.carried != *fence.allowed_ips() {
+            self.last = Permit::from_fence(fence);
             drop(self.thread.send(Some(self.last.clone())));
         }
     }
@@ -72,7 +72,7 @@ impl Permits {
 
 /// The advertiser's status, for the health checks.
 #[derive(Default)]
-pub struct Advertising {
+pub struct AdvertisingStatus {
     /// The name of the route link. Without one, no IP is routed.
     pub link: Option<String>,
     /// The reason why no router would learn a route, for IPv4 and for IPv6.
@@ -92,7 +92,7 @@ pub struct Advertiser {
     config: BgpConfig,
     /// The saved configuration, for the next agent in this boot, which may find no leader.
     file: PathBuf,
-    peering: Peering,
+    peering: BgpHealth,
 }
 
 impl Advertiser {
@@ -103,10 +103,10 @@ impl Advertiser {
         fence: &Fence,
         changed: impl Fn() + Send + Sync + 'static,
     ) -> io::Result<(Advertiser, Permits, JoinHandle<()>)> {
-        let (speaker, permit, file) = (Speaker::start()?, Permit::of(fence), file(run_dir));
+        let (speaker, permit, file) = (Speaker::start()?, Permit::from_fence(fence), config_path(run_dir));
         speaker.on_change(changed);
         if permit.carried.is_empty() {
-            files::remove(&file)?;
+            files::remove_if_exists(&file)?;
         }
         let config = fs::read(&file).ok().and_then(|bytes| BgpConfig::decode(&*bytes).ok()).unwrap_or_default();
         speaker.configure(config.clone());
@@ -121,17 +121,17 @@ impl Advertiser {
         let (shared, (thread, permits)) = (routes.clone(), channel());
         let handle = thread::Builder::new().name("advertiser".to_owned()).spawn(move || run(&shared, &permits))?;
         let permits = Permits { thread: thread.clone(), last: permit };
-        let (route_link, peering) = (options.route_link.clone(), Peering::new(Instant::now()));
+        let (route_link, peering) = (options.route_link.clone(), BgpHealth::new(Instant::now()));
         Ok((Advertiser { routes, thread, speaker, route_link, config, file, peering }, permits, handle))
     }
 
     /// Removes the saved configuration, which has the peers' passwords.
-    pub fn forget(run_dir: &Path) -> io::Result<()> {
-        files::remove(&file(run_dir))
+    pub fn remove_saved_config(run_dir: &Path) -> io::Result<()> {
+        files::remove_if_exists(&config_path(run_dir))
     }
 
     /// The name of the link for routed IPs, if the Node advertises any.
-    pub fn link(&self) -> Option<&str> {
+    pub fn link_name(&self) -> Option<&str> {
         self.route_link.as_deref().or((!self.config.policy.is_empty()).then_some(OWN_LINK))
     }
 
@@ -139,17 +139,17 @@ impl Advertiser {
         if config == self.config {
             return;
         }
-        if let Err(error) = files::put(&self.file, &config.encode_to_vec(), 0o600) {
+        if let Err(error) = files::write_atomically(&self.file, &config.encode_to_vec(), 0o600) {
             warn!(%error, "cannot save the BGP configuration; after a restart, the speaker will wait for the leader");
-            drop(files::remove(&self.file));
+            drop(files::remove_if_exists(&self.file));
         }
         self.speaker.configure(config.clone());
-        (self.config, self.peering) = (config, Peering::new(Instant::now()));
+        (self.config, self.peering) = (config, BgpHealth::new(Instant::now()));
     }
 
     /// Sets the routed IPs whose SNAT rules are programmed. Returns the IPs that the kernel rejects, which are not
     /// advertised.
-    pub fn host(&self, hosted: Placed, is_any_missing: bool) -> Vec<(IpAddr, io::Error)> {
+    pub fn set_hosted_ips(&self, hosted: LinkAddresses, is_any_missing: bool) -> Vec<(IpAddr, io::Error)> {
         let mut routes = self.routes.lock();
         routes.hosted = Some(hosted);
         let refused = routes.update(is_any_missing);
@@ -160,32 +160,33 @@ impl Advertiser {
         refused
     }
 
-    pub fn advertising(&mut self, now: Instant) -> Advertising {
-        let peers = self.speaker.peers();
+    pub fn status(&mut self, now: Instant) -> AdvertisingStatus {
+        let peers = self.speaker.peer_statuses();
         let hosted = self.routes.lock().hosted.clone().unwrap_or_default();
         // The Node's own daemon may have the only session that the router takes.
         let needs_session = self.route_link.is_none() && !self.config.policy.is_empty();
         let faults = Family::BOTH.map(|family| {
-            let hosts = hosted.iter().any(|(address, _)| Family::of(*address) == family);
-            needs_session.then(|| self.peering.fault(family, &peers, hosts, now)).flatten()
+            let hosts = hosted.iter().any(|(address, _)| Family::from_address(*address) == family);
+            needs_session.then(|| self.peering.check_family(family, &peers, hosts, now)).flatten()
         });
-        let has_routes = |peer: &BgpPeerStatus| hosted.iter().any(|(it, _)| Family::of(*it).pick(peer.ipv4, peer.ipv6));
+        let has_routes =
+            |peer: &BgpPeerStatus| hosted.iter().any(|(it, _)| Family::from_address(*it).pick(peer.ipv4, peer.ipv6));
         let lacks_restart_helper = peers.iter().any(|peer| peer.lacks_restart_helper && has_routes(peer));
-        Advertising { link: self.link().map(str::to_owned), faults, peers, lacks_restart_helper }
+        AdvertisingStatus { link: self.link_name().map(str::to_owned), faults, peers, lacks_restart_helper }
     }
 
     pub fn yield_routers(&self, routers: BTreeSet<IpAddr>) {
         self.speaker.yield_routers(routers);
     }
 
-    /// The next time at which [`Advertiser::advertising`] may change without an event.
-    pub fn due(&self, now: Instant) -> Option<Instant> {
-        self.peering.due(now)
+    /// The next time at which [`Advertiser::status`] may change without an event.
+    pub fn next_deadline(&self, now: Instant) -> Option<Instant> {
+        self.peering.next_deadline(now)
     }
 }
 
 /// The file has its own directory, because [`files::write_atomically`] allows one writer per directory.
-fn file(run_dir: &Path) -> PathBuf {
+fn config_path(run_dir: &Path) -> PathBuf {
     run_dir.join("bgp/config")
 }
 
@@ -196,7 +197,7 @@ struct Routes {
     permit: Permit,
     /// `None` until the data plane has read the previous agent's state. An earlier announcement would end the graceful
     /// restart without those routes.
-    hosted: Option<Placed>,
+    hosted: Option<LinkAddresses>,
     announced: Option<Epochs>,
 }
 
@@ -205,22 +206,23 @@ impl Routes {
         let Some(hosted) = &self.hosted else { return Vec::new() };
         let (now, carried) = (Instant::now(), &self.permit.carried);
         let end = self.permit.end.unwrap_or(now);
-        let wanted: Placed = hosted.iter().copied().filter(|(it, _)| now < end && carried.contains_key(it)).collect();
+        let wanted: LinkAddresses =
+            hosted.iter().copied().filter(|(it, _)| now < end && carried.contains_key(it)).collect();
         let epochs: Epochs = wanted.iter().map(|(address, _)| (*address, carried[address])).collect();
         if self.announced.as_ref() != Some(&epochs) {
-            self.speaker.announce(self.announced.insert(epochs).clone());
+            self.speaker.announce_routes(self.announced.insert(epochs).clone());
         }
-        self.lifetimes.set(wanted, end + self.linger, is_forced)
+        self.lifetimes.reconcile_addresses(wanted, end + self.linger, is_forced)
     }
 
-    fn end(&self) -> Option<Instant> {
+    fn lease_end(&self) -> Option<Instant> {
         self.permit.end.filter(|_| self.announced.as_ref().is_some_and(|all| !all.is_empty()))
     }
 }
 
 /// `None` on the channel signals that the hosted IPs have changed.
 fn run(shared: &Mutex<Routes>, permits: &Receiver<Option<Permit>>) {
-    let mut due = Instant::now() + IDLE;
+    let mut due = Instant::now() + IDLE_INTERVAL;
     loop {
         let first = match permits.recv_timeout(due.saturating_duration_since(Instant::now())) {
             Err(RecvTimeoutError::Disconnected) => break,
@@ -233,10 +235,13 @@ fn run(shared: &Mutex<Routes>, permits: &Receiver<Option<Permit>>) {
         // The data plane's next pass reports an address that is missing.
         routes.update(false);
         let now = Instant::now();
-        due = [routes.end(), routes.lifetimes.due(now)].into_iter().flatten().fold(now + IDLE, Instant::min);
+        due = [routes.lease_end(), routes.lifetimes.next_deadline(now)]
+            .into_iter()
+            .flatten()
+            .fold(now + IDLE_INTERVAL, Instant::min);
     }
     // The kernel keeps forwarding for the rest of the last lease, which may be the restart lease.
     let mut routes = shared.lock();
     routes.update(true);
-    routes.speaker.stop(routes.end().map(|end| end.saturating_duration_since(Instant::now())));
+    routes.speaker.stop(routes.lease_end().map(|end| end.saturating_duration_since(Instant::now())));
 }

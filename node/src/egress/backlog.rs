@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use holdfast_api::v1;
 
-use super::desired_state::{DesiredState, by_address};
+use super::desired_state::{DesiredState, key_by_address};
 
 /// Transactions may follow each other closely for this long. Then comes a gap.
-const BURST: Duration = Duration::from_secs(5);
+const BURST_MAX: Duration = Duration::from_secs(5);
 /// While the churn lasts, every third gap is long enough for a very large dump or a very busy Node.
 const GAPS: [Duration; 3] = [Duration::from_secs(3), Duration::from_secs(3), Duration::from_secs(9)];
 /// How long unknown sources stay on hold after the last awaited Pod, so that the next Pod needs no transaction.
@@ -42,7 +42,7 @@ impl Backlog {
             (it.selected, it.source.clone(), it.egress_node.clone(), it.realised, it.shared_block, others)
         };
         let has_changed = |(pod, route)| desired.routes.get(&pod).is_some_and(|it| path(it) != path(route));
-        self.is_urgent |= by_address(&order.routes, |it| &it.address).any(has_changed)
+        self.is_urgent |= key_by_address(&order.routes, |it| &it.address).any(has_changed)
             || order.assignments.is_some()
             || order.topology.is_some()
             || order.all_routes
@@ -52,11 +52,11 @@ impl Backlog {
     }
 
     /// The time of the next call to [`Backlog::apply`].
-    pub fn due(&self, desired: &DesiredState, now: Instant) -> Option<Instant> {
+    pub fn next_deadline(&self, desired: &DesiredState, now: Instant) -> Option<Instant> {
         let hold_ends = self.lingers_until.filter(|_| desired.awaits_pods && !self.awaits_pods);
         let wanted = if self.orders.is_empty() { hold_ends?.max(now) } else { now };
         match self.burst {
-            Some((first, last)) if !self.is_urgent && wanted >= first + BURST => {
+            Some((first, last)) if !self.is_urgent && wanted >= first + BURST_MAX => {
                 Some(wanted.max(last + GAPS[self.gap]))
             }
             _ => Some(wanted),
@@ -64,12 +64,12 @@ impl Backlog {
     }
 
     pub fn apply(&mut self, desired: &mut DesiredState, now: Instant) {
-        self.orders.drain(..).for_each(|order| desired.add(order));
+        self.orders.drain(..).for_each(|order| desired.apply_order(order));
         desired.awaits_pods = self.awaits_pods || self.lingers_until.is_some_and(|until| now < until);
         self.is_urgent = false;
     }
 
-    pub fn note_transaction(&mut self, now: Instant) {
+    pub fn record_transaction(&mut self, now: Instant) {
         let quiet = self.burst.map_or(Duration::MAX, |(_, last)| now - last);
         let first = self.burst.filter(|_| quiet < GAPS[self.gap]).map_or(now, |(first, _)| first);
         if first == now {
@@ -93,9 +93,9 @@ mod tests {
             if let Some(order) = order(tenth) {
                 backlog.push(order, &desired, now);
             }
-            if backlog.due(&desired, now).is_some_and(|due| due <= now) {
+            if backlog.next_deadline(&desired, now).is_some_and(|due| due <= now) {
                 backlog.apply(&mut desired, now);
-                backlog.note_transaction(now);
+                backlog.record_transaction(now);
                 times.push((tenth, desired.awaits_pods));
             }
         }
@@ -134,7 +134,7 @@ mod tests {
             order
         };
         let mut desired = DesiredState::default();
-        desired.add(order("192.0.2.0/24", 8));
+        desired.apply_order(order("192.0.2.0/24", 8));
         for (order, is_urgent) in [(order("192.0.2.0/24", 16), false), (order("192.0.2.0/25", 8), true)] {
             let mut backlog = Backlog::default();
             backlog.push(order, &desired, Instant::now());

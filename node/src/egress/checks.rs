@@ -9,14 +9,15 @@ use std::sync::Arc;
 use holdfast_api::v1;
 use ipnet::IpNet;
 
-use super::advertiser::Advertising;
+use super::advertiser::AdvertisingStatus;
 use super::desired_state::Pool;
 use super::plan::Plan;
-use super::routing::{ExitError, check_vlan, is_on_no_lan, leaves_cluster, link_for};
+use super::routing::{ExitError, check_vlan, choose_link, is_on_no_lan, leaves_cluster};
 use crate::netlink::ip::Family;
 use crate::netlink::tunnel;
 
-const KEEP: &str = "with --lease-without-quorum=keep, two Nodes may use the same routed IP: no ARP probe detects that";
+const KEEP_WARNING: &str =
+    "with --lease-without-quorum=keep, two Nodes may use the same routed IP: no ARP probe detects that";
 
 /// The inputs of the checks other than the plan.
 pub struct Settings<'a> {
@@ -25,7 +26,7 @@ pub struct Settings<'a> {
     pub has_strict_firewalld: bool,
     /// The gateways of pools that do not answer probes.
     pub silent_gateways: &'a [String],
-    pub advertising: Advertising,
+    pub advertising: AdvertisingStatus,
     pub tunnel_error: Option<&'a io::Error>,
     pub vlan_errors: &'a BTreeMap<u16, Arc<io::Error>>,
 }
@@ -38,7 +39,7 @@ enum NodeFault<'a> {
     #[error("{0}")]
     Tunnel(&'a io::Error),
     #[error("{0}")]
-    Advertising(&'a str),
+    AdvertisingStatus(&'a str),
     #[error("the route link {link} is down, or cannot be created")]
     RouteLinkDown { link: &'a str },
     #[error("the interface {link} has no carrier")]
@@ -76,18 +77,20 @@ fn suggest_gateway_fix(vlan: Option<u16>) -> String {
     }
 }
 
-pub fn sysctl(name: &str) -> Option<u32> {
+pub fn read_sysctl(name: &str) -> Option<u32> {
     std::fs::read_to_string(format!("/proc/sys/net/{name}")).ok()?.trim().parse().ok()
 }
 
 impl Plan<'_> {
-    pub fn health(&self, node: &str, settings: &Settings) -> v1::NodeHealth {
+    pub fn check_health(&self, node: &str, settings: &Settings) -> v1::NodeHealth {
         let unserved = self.checked_pools(node).filter_map(|pool| {
             let why = pool.addresses.iter().find_map(|address| self.check_address(*address, pool, settings).err())?;
             Some((pool.name.clone(), why.to_string()))
         });
         let [ipv4_fault, ipv6_fault] = Family::BOTH.map(|family| {
-            let pods = self.local_pods().filter(|(address, pod)| pod.is_selected() && Family::of(*address) == family);
+            let pods = self
+                .local_pods()
+                .filter(|(address, pod)| pod.is_selected() && Family::from_address(*address) == family);
             let uses_tunnel = pods.map(|(_, pod)| pod.egress_nodes().next().is_some()).max();
             uses_tunnel
                 .and_then(|it| check_family(family, it, settings).err())
@@ -95,17 +98,17 @@ impl Plan<'_> {
                 .unwrap_or_default()
         });
         let mut listed = self.orders.nodes.get(node).into_iter().flatten();
-        let taken = listed.find(|address| self.network.ours().any(|it| it.network.addr() == **address));
+        let taken = listed.find(|address| self.network.agent_addresses().any(|it| it.network.addr() == **address));
         let warning =
             taken.map(|it| format!("the kubelet reports Egress IP {it} as a Node address: start it with --node-ip"));
         let bridged = self.local_pods().filter(|(address, pod)| pod.is_selected() && self.is_bridged(*address));
         let is_routed = |pool: &&Pool| pool.addresses.iter().any(|it| self.route_link(*it, pool, settings).is_some());
         let routed_pools: Vec<_> = self.orders.named_pools.iter().filter(is_routed).map(|it| it.name.clone()).collect();
         let is_on_uplink =
-            |it: &IpAddr| self.network.lan_of(*it).is_some_and(|own| self.uplinks.contains_key(&own.link));
+            |it: &IpAddr| self.network.find_lan_address(*it).is_some_and(|own| self.uplinks.contains_key(&own.link));
         let is_on_lan = |pool: &&Pool| pool.addresses.iter().all(is_on_uplink);
         let lan_pools = self.orders.named_pools.iter().filter(is_on_lan).map(|it| it.name.clone()).collect();
-        let unfenced = (self.options.keeps_without_quorum && !routed_pools.is_empty()).then(|| KEEP.to_owned());
+        let unfenced = (self.options.keeps_without_quorum && !routed_pools.is_empty()).then(|| KEEP_WARNING.to_owned());
         v1::NodeHealth {
             routed_pools,
             lan_pools,
@@ -146,9 +149,11 @@ impl Plan<'_> {
     /// that the interface is on that network.
     pub fn gateways_to_probe(&self) -> BTreeSet<(IpAddr, String)> {
         let probed = self.orders.named_pools.iter().filter_map(|pool| {
-            let link = link_for(self.network, self.options, *pool.addresses.first()?, pool.gateway, pool.vlan).ok()?;
-            let gateway =
-                pool.gateway.filter(|it| self.network.lan_of(it.addr()).is_none_or(|own| own.link != link))?;
+            let link =
+                choose_link(self.network, self.options, *pool.addresses.first()?, pool.gateway, pool.vlan).ok()?;
+            let gateway = pool
+                .gateway
+                .filter(|it| self.network.find_lan_address(it.addr()).is_none_or(|own| own.link != link))?;
             Some((gateway.addr(), self.network.links.get(&link)?.name.clone()))
         });
         probed.collect()
@@ -166,7 +171,8 @@ impl Plan<'_> {
         settings: &'a Settings,
     ) -> Result<(), NodeFault<'a>> {
         let (network, version) = (self.network, family.pick("IPv4", "IPv6"));
-        let of_link = |link: &str, setting| (settings.sysctl)(&format!("{}/conf/{link}/{setting}", directory(family)));
+        let of_link =
+            |link: &str, setting| (settings.sysctl)(&format!("{}/conf/{link}/{setting}", sysctl_directory(family)));
         if !network.link_named(route_link).is_some_and(|link| network.has_carrier(link)) {
             return Err(NodeFault::RouteLinkDown { link: route_link });
         }
@@ -174,7 +180,7 @@ impl Plan<'_> {
             return Err(NodeFault::Ipv6Disabled { link: route_link });
         }
         check_family(family, true, settings)?;
-        let routes = network.main_routes.iter().filter(|it| Family::of(it.destination.addr()) == family);
+        let routes = network.main_routes.iter().filter(|it| Family::from_address(it.destination.addr()) == family);
         let routes = routes.filter(|it| it.gateway.is_some() || it.destination.prefix_len() == 0);
         let links: BTreeSet<_> = routes.filter(|it| leaves_cluster(it, &self.internal)).map(|it| it.link).collect();
         let working =
@@ -190,18 +196,19 @@ impl Plan<'_> {
         }
         settings.advertising.faults[family.pick(0, 1)]
             .as_deref()
-            .map_or(Ok(()), |fault| Err(NodeFault::Advertising(fault)))
+            .map_or(Ok(()), |fault| Err(NodeFault::AdvertisingStatus(fault)))
     }
 
     fn check_address<'a>(&'a self, address: IpAddr, pool: &Pool, settings: &'a Settings) -> Result<(), NodeFault<'a>> {
         if let Some(route_link) = self.route_link(address, pool, settings) {
-            return self.check_routed(Family::of(address), route_link, settings);
+            return self.check_routed(Family::from_address(address), route_link, settings);
         }
         check_vlan(settings.vlan_errors, pool.vlan)?;
-        let link = link_for(self.network, self.options, address, pool.gateway, pool.vlan)?;
+        let link = choose_link(self.network, self.options, address, pool.gateway, pool.vlan)?;
         let Some(name) = self.network.links.get(&link).map(|it| &it.name) else { return Ok(()) };
-        let family = Family::of(address);
-        let of_link = |link: &str, setting| (settings.sysctl)(&format!("{}/conf/{link}/{setting}", directory(family)));
+        let family = Family::from_address(address);
+        let of_link =
+            |link: &str, setting| (settings.sysctl)(&format!("{}/conf/{link}/{setting}", sysctl_directory(family)));
         if !self.network.has_carrier(link) {
             return Err(NodeFault::NoCarrier { link: name });
         }
@@ -209,7 +216,7 @@ impl Plan<'_> {
             return Err(NodeFault::GatewayUnreachable { gateway: gateway.addr(), link: name, vlan: pool.vlan });
         }
         check_family(family, true, settings)?;
-        let defaults = self.network.main_routes.iter().filter(|it| it.destination == family.everything());
+        let defaults = self.network.main_routes.iter().filter(|it| it.destination == family.default_route());
         let is_second = defaults.map(|route| route.link != link).min() == Some(true);
         match family {
             Family::V4 if of_link(name, "forwarding") == Some(0) => Err(NodeFault::LinkForwardingOff { link: name }),
@@ -235,7 +242,7 @@ fn sysctl_key(link: &str, setting: &str) -> String {
     format!("net.ipv4.conf.{}.{setting}", link.replace('.', "/"))
 }
 
-fn directory(family: Family) -> &'static str {
+fn sysctl_directory(family: Family) -> &'static str {
     family.pick("ipv4", "ipv6")
 }
 
@@ -245,7 +252,8 @@ fn check_family<'a>(family: Family, uses_tunnel: bool, settings: &Settings<'a>) 
     }
     // IPv4 forwards by the setting of the incoming link, and IPv6 by the global one.
     let link = if uses_tunnel && family == Family::V4 { Some(tunnel::NAME) } else { None };
-    let names = ["all"].into_iter().chain(link).map(|link| format!("{}/conf/{link}/forwarding", directory(family)));
+    let names =
+        ["all"].into_iter().chain(link).map(|link| format!("{}/conf/{link}/forwarding", sysctl_directory(family)));
     match names.into_iter().find(|name| (settings.sysctl)(name) == Some(0)) {
         Some(name) => Err(NodeFault::ForwardingOff { key: name.replace('/', ".") }),
         None if uses_tunnel && family == Family::V6 && settings.has_strict_firewalld => Err(NodeFault::StrictFirewalld),

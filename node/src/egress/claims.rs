@@ -9,10 +9,10 @@ use holdfast_announce::Lan;
 use tracing::debug;
 
 use super::advertiser::Advertiser;
-use super::announce::{Claim, PROBE, Phase};
+use super::announce::{Claim, PROBE_TIMEOUT, Phase};
 use super::desired_state::DesiredState;
 use super::fence::Epochs;
-use super::lifetimes::Placed;
+use super::lifetimes::LinkAddresses;
 use super::options::GatewayOptions;
 use super::routing::{Exit, ExitError, is_on_no_lan};
 use crate::netlink::network::Network;
@@ -29,7 +29,7 @@ pub struct Claims {
     inherited: BTreeSet<(IpAddr, u32)>,
     /// The minimum remaining lifetime of an address on its interface, in seconds.
     lifetime: u32,
-    patience: Duration,
+    probe_timeout: Duration,
 }
 
 impl Claims {
@@ -37,24 +37,24 @@ impl Claims {
     pub fn inherit(carried: &Epochs, network: &Network, options: &GatewayOptions, advertiser: Advertiser) -> Claims {
         let installed = carried.iter().filter(|(it, _)| network.addresses.iter().any(|own| own.network.addr() == **it));
         let mut claims = Claims {
-            all: installed.map(|(it, epoch)| (*it, Claim::new(*epoch, Claim::CARRIED, Instant::now()))).collect(),
-            inherited: network.ours().map(|it| (it.network.addr(), it.link)).collect(),
+            all: installed.map(|(it, epoch)| (*it, Claim::new(*epoch, Claim::HOSTED, Instant::now()))).collect(),
+            inherited: network.agent_addresses().map(|it| (it.network.addr(), it.link)).collect(),
             lifetime: u32::try_from(options.restart_lease.as_secs()).unwrap_or(0) + LINGER,
-            patience: PROBE,
+            probe_timeout: PROBE_TIMEOUT,
             advertiser,
         };
-        let route_link = claims.advertiser.link().and_then(|name| network.link_named(name));
+        let route_link = claims.advertiser.link_name().and_then(|name| network.link_named(name));
         for (address, claim) in &mut claims.all {
             let is_there = route_link.is_some_and(|link| claims.inherited.contains(&(*address, link)));
             claim.is_routed = is_there && is_on_no_lan(network, *address, None);
         }
-        claims.advertise(network, &claims.inherited());
+        claims.advertise_routed(network, &claims.inherited());
         claims
     }
 
     /// The probes are part of a failover, so all three take at most a twentieth of the lease.
-    pub fn set_lease(&mut self, lease: Duration) {
-        self.patience = PROBE.min(lease / 60);
+    pub fn set_lease_duration(&mut self, lease: Duration) {
+        self.probe_timeout = PROBE_TIMEOUT.min(lease / 60);
     }
 
     /// The previous agent's addresses that are still claimed, each with its link.
@@ -63,7 +63,7 @@ impl Claims {
     }
 
     /// Ends the claims that are no longer assigned. Returns the addresses whose connections are to be handed over.
-    pub fn release(&mut self, orders: &DesiredState) -> BTreeSet<IpAddr> {
+    pub fn release_unassigned(&mut self, orders: &DesiredState) -> BTreeSet<IpAddr> {
         for (address, assignment) in orders.assignments.iter().filter(|(_, it)| it.is_continued) {
             self.all.entry(*address).and_modify(|claim| claim.epoch = assignment.epoch);
         }
@@ -71,14 +71,14 @@ impl Claims {
             orders.has_assignments && orders.assignments.get(address).is_none_or(|it| it.epoch != claim.epoch)
         };
         // A static address stays on its Node.
-        let ended = self.all.extract_if(.., has_ended).filter(|(_, claim)| claim.is_carried() && claim.epoch != 0);
+        let ended = self.all.extract_if(.., has_ended).filter(|(_, claim)| claim.is_hosted() && claim.epoch != 0);
         ended.map(|(address, _)| address).collect()
     }
 
     /// Begins a claim for each new address. Returns the exits of those that may be installed.
     ///
     /// Without a lease, no address of a pool is installed, probed for or announced.
-    pub fn claim(
+    pub fn claim_assigned(
         &mut self,
         orders: &DesiredState,
         network: &Network,
@@ -98,15 +98,15 @@ impl Claims {
             }
             let is_on_lan = epoch != 0 && !claim.is_routed;
             claim.interface = link.filter(|_| is_on_lan && is_leased).map(|link| link.name.clone());
-            claim.patience = self.patience;
+            claim.probe_timeout = self.probe_timeout;
             let mac = link.and_then(|link| link.mac);
-            if std::mem::replace(&mut claim.mac, mac) != mac && claim.is_carried() {
-                claim.announce();
+            if std::mem::replace(&mut claim.mac, mac) != mac && claim.is_hosted() {
+                claim.start_announcing();
             }
             match exit {
-                Err(error) => claim.obstruct(error.to_string(), now),
+                Err(error) => claim.block(error.to_string(), now),
                 Ok(exit) => {
-                    if !is_on_lan && !claim.is_carried() {
+                    if !is_on_lan && !claim.is_hosted() {
                         claim.phase = Phase::Clear;
                     }
                     let is_usable = claim.may_be_installed() && (epoch == 0 || is_leased);
@@ -120,15 +120,15 @@ impl Claims {
     /// Reconciles the agent's addresses with `wanted`. Returns whether any was added or removed.
     ///
     /// On a LAN, the lifetimes only clean up after an agent that does not come back.
-    pub fn install(
+    pub fn reconcile_addresses(
         &mut self,
         netlink: &Netlink,
         network: &Network,
         wanted: &BTreeSet<(IpAddr, u32)>,
     ) -> io::Result<bool> {
-        let routed = self.advertise(network, wanted);
+        let routed = self.advertise_routed(network, wanted);
         let mut present: BTreeMap<_, _> =
-            network.ours().map(|it| ((it.network.addr(), it.link), it.seconds_left)).collect();
+            network.agent_addresses().map(|it| ((it.network.addr(), it.link), it.seconds_left)).collect();
         for (address, link) in present.keys().filter(|it| !wanted.contains(it)) {
             routing::remove_address(netlink, *link, *address)?;
         }
@@ -142,8 +142,8 @@ impl Claims {
         {
             let result = routing::put_address(netlink, network, link, address, self.lifetime + LINGER);
             match (result, self.all.get_mut(&address)) {
-                (Err(error), Some(claim)) => claim.obstruct(error.to_string(), Instant::now()),
-                (Ok(()), Some(claim)) if claim.is_carried() && !present.contains_key(key) => claim.announce(),
+                (Err(error), Some(claim)) => claim.block(error.to_string(), Instant::now()),
+                (Ok(()), Some(claim)) if claim.is_hosted() && !present.contains_key(key) => claim.start_announcing(),
                 _ => {}
             }
         }
@@ -151,12 +151,12 @@ impl Claims {
     }
 
     /// Passes the routed IPs in `wanted` to the advertiser, and returns them.
-    fn advertise(&mut self, network: &Network, wanted: &Placed) -> Placed {
+    fn advertise_routed(&mut self, network: &Network, wanted: &LinkAddresses) -> LinkAddresses {
         let is_routed = |address: &IpAddr| self.all.get(address).is_some_and(|claim| claim.is_routed);
-        let routed: Placed = wanted.iter().copied().filter(|(address, _)| is_routed(address)).collect();
-        let present: Placed = network.ours().map(|it| (it.network.addr(), it.link)).collect();
-        for (address, error) in self.advertiser.host(routed.clone(), !routed.is_subset(&present)) {
-            self.all.entry(address).and_modify(|claim| claim.obstruct(error.to_string(), Instant::now()));
+        let routed: LinkAddresses = wanted.iter().copied().filter(|(address, _)| is_routed(address)).collect();
+        let present: LinkAddresses = network.agent_addresses().map(|it| (it.network.addr(), it.link)).collect();
+        for (address, error) in self.advertiser.set_hosted_ips(routed.clone(), !routed.is_subset(&present)) {
+            self.all.entry(address).and_modify(|claim| claim.block(error.to_string(), Instant::now()));
         }
         routed
     }
@@ -165,7 +165,7 @@ impl Claims {
     pub fn send_frames(&mut self, lan: &Lan, now: Instant, which: fn(&Claim) -> bool) -> bool {
         let (mut frames, mut has_cleared) = (Vec::new(), false);
         for (address, claim) in self.all.iter_mut().filter(|(_, claim)| claim.phase != Phase::Clear && which(claim)) {
-            let frame = claim.advance(now);
+            let frame = claim.next_frame(now);
             has_cleared |= claim.phase == Phase::Clear;
             frames.extend(claim.interface.as_deref().zip(frame).map(|(interface, frame)| (interface, frame, *address)));
         }

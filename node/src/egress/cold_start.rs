@@ -18,7 +18,7 @@ use holdfast_cni::{Directory, Record};
 use prost::Message;
 use tracing::warn;
 
-use super::desired_state::{DesiredState, by_address};
+use super::desired_state::{DesiredState, key_by_address};
 use super::options::GatewayOptions;
 use super::plan::Plan;
 use super::state::State;
@@ -29,10 +29,10 @@ use crate::netlink::socket::Netlink;
 
 /// How long to wait for the leader first. In an ordinary reboot it responds as soon as kube-proxy has its rules, and it
 /// knows the Egresses that were created meanwhile.
-const GRACE: Duration = Duration::from_secs(10);
+const LEADER_GRACE: Duration = Duration::from_secs(10);
 /// How long the data plane waits for the disk. A failover must not wait for one that hangs.
-const SYNC_MAX: Duration = Duration::from_secs(1);
-const RETRY: Duration = Duration::from_secs(5);
+const SYNC_TIMEOUT: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A checkpoint to write, or `None` to remove it. The sender is dropped when that is done.
 type Write = (Option<v1::NodeOrder>, Sender<()>);
@@ -46,43 +46,46 @@ pub struct ColdStart {
 }
 
 /// The file has its own directory, because [`files::write_atomically`] allows one writer per directory.
-fn path(directory: &Directory) -> PathBuf {
+fn checkpoint_path(directory: &Directory) -> PathBuf {
     directory.0.join("egress/checkpoint")
 }
 
 impl ColdStart {
     pub fn open(node: String, directory: Directory) -> io::Result<ColdStart> {
-        let (file, (writer, queue)) = (path(&directory), channel());
+        let (file, (writer, queue)) = (checkpoint_path(&directory), channel());
         let checkpoint = fs::read(&file).ok().and_then(|bytes| v1::NodeOrder::decode(&*bytes).ok());
         let checkpoint = checkpoint.filter(|it| it.topology.is_some());
-        thread::Builder::new().name("checkpoint".to_owned()).spawn(move || write(&file, &queue))?;
-        Ok(ColdStart { node, directory, grace_end: Instant::now() + GRACE, checkpoint, writer })
+        thread::Builder::new().name("checkpoint".to_owned()).spawn(move || run_checkpoint_writer(&file, &queue))?;
+        Ok(ColdStart { node, directory, grace_end: Instant::now() + LEADER_GRACE, checkpoint, writer })
     }
 
     /// Removes the checkpoint. An agent without the gateway would let it go stale.
-    pub fn forget(directory: &Directory) -> io::Result<()> {
-        files::remove(&path(directory))
+    pub fn remove_checkpoint(directory: &Directory) -> io::Result<()> {
+        files::remove_if_exists(&checkpoint_path(directory))
     }
 
     /// Brings the checkpoint up to date with a leader's orders. A Node whose journal is empty needs none.
-    pub(super) fn save(&mut self, orders: &DesiredState) {
+    pub(super) fn save_checkpoint(&mut self, orders: &DesiredState) {
         let has_records = fs::read_dir(self.directory.journal()).is_ok_and(|mut records| records.next().is_some());
-        let checkpoint = has_records.then(|| checkpoint(&self.node, orders));
+        let checkpoint = has_records.then(|| build_checkpoint(&self.node, orders));
         if checkpoint == self.checkpoint {
             return;
         }
         let listed = std::mem::replace(&mut self.checkpoint, checkpoint.clone()).unwrap_or_default().routes;
-        let is_revoked = by_address(listed, |it| &it.address).any(|(address, old)| {
-            orders.routes.get(&address).is_some_and(|it| it.pod_uid == old.pod_uid && outline(it) != outline(&old))
+        let is_revoked = key_by_address(listed, |it| &it.address).any(|(address, old)| {
+            orders
+                .routes
+                .get(&address)
+                .is_some_and(|it| it.pod_uid == old.pod_uid && strip_egress_ips(it) != strip_egress_ips(&old))
         });
         let (done, written) = channel();
         if self.writer.send((checkpoint, done)).is_ok() && is_revoked {
-            written.recv_timeout(SYNC_MAX).ok();
+            written.recv_timeout(SYNC_TIMEOUT).ok();
         }
     }
 
     /// Writes the tables for the Pods in the journal, which unblocks their ADDs. A previous agent's tables are kept.
-    pub(super) fn restore(
+    pub(super) fn restore_tables(
         &self,
         netfilter: &Netlink,
         options: &GatewayOptions,
@@ -92,9 +95,9 @@ impl ColdStart {
         if Instant::now() < self.grace_end || state.readings().has_inherited {
             return Ok(());
         }
-        let Some(orders) = self.orders(&self.directory.records()?, options) else { return Ok(()) };
+        let Some(orders) = self.build_desired_state(&self.directory.records()?, options) else { return Ok(()) };
         let plan = Plan::new(&self.node, options, &orders, network, [].into());
-        tables::write(netfilter, &plan, None, &[].into())?;
+        tables::write_tables(netfilter, &plan, None, &[].into())?;
         let pods: HashMap<_, _> = orders.routes.into_iter().map(|(address, it)| (address, it.pod_uid)).collect();
         if std::mem::replace(&mut state.readings().restored, pods).is_empty() {
             warn!(
@@ -107,9 +110,9 @@ impl ColdStart {
     }
 
     /// Builds a desired state from the checkpoint and the journal. It has no egress IP.
-    pub(super) fn orders(&self, journal: &[Record], options: &GatewayOptions) -> Option<DesiredState> {
+    pub(super) fn build_desired_state(&self, journal: &[Record], options: &GatewayOptions) -> Option<DesiredState> {
         let checkpoint = self.checkpoint.as_ref().filter(|_| !journal.is_empty())?;
-        let listed: HashMap<IpAddr, _> = by_address(&checkpoint.routes, |it| &it.address).collect();
+        let listed: HashMap<IpAddr, _> = key_by_address(&checkpoint.routes, |it| &it.address).collect();
         let mut routes = Vec::new();
         for Record { add, addresses, .. } in journal {
             for address in addresses.iter().map(|it| it.address.addr()) {
@@ -118,7 +121,10 @@ impl ColdStart {
                     address: address.to_string(),
                     pod_uid: add.pod.uid.clone(),
                     node: self.node.clone(),
-                    ..known.map_or_else(|| v1::PodRoute { selected: true, ..v1::PodRoute::default() }, |it| outline(it))
+                    ..known.map_or_else(
+                        || v1::PodRoute { selected: true, ..v1::PodRoute::default() },
+                        |it| strip_egress_ips(it),
+                    )
                 };
                 routes.push((known.is_none(), route));
             }
@@ -127,12 +133,12 @@ impl ColdStart {
         routes.sort_by_key(|(is_unknown, _)| *is_unknown);
         let routes = routes.into_iter().map(|(_, route)| route).collect();
         let mut orders = DesiredState::default();
-        orders.add(v1::NodeOrder { topology: checkpoint.topology.clone(), routes, ..v1::NodeOrder::default() });
+        orders.apply_order(v1::NodeOrder { topology: checkpoint.topology.clone(), routes, ..v1::NodeOrder::default() });
         Some(orders)
     }
 }
 
-fn checkpoint(node: &str, orders: &DesiredState) -> v1::NodeOrder {
+fn build_checkpoint(node: &str, orders: &DesiredState) -> v1::NodeOrder {
     fn texts(all: &[impl ToString]) -> Vec<String> {
         all.iter().map(ToString::to_string).collect()
     }
@@ -144,12 +150,12 @@ fn checkpoint(node: &str, orders: &DesiredState) -> v1::NodeOrder {
     let (nodes, networks, pools) = (nodes.collect(), texts(&orders.networks), texts(&orders.pools));
     let topology = Some(v1::Topology { nodes, networks, pools, ..v1::Topology::default() });
     let has_bypass = |it: &v1::PodRoute| !it.selected || it.by_destination.iter().any(|it| it.egress.is_empty());
-    let routes = orders.routes.values().filter(|it| it.node == node && has_bypass(it)).map(outline).collect();
+    let routes = orders.routes.values().filter(|it| it.node == node && has_bypass(it)).map(strip_egress_ips).collect();
     v1::NodeOrder { topology, routes, ..v1::NodeOrder::default() }
 }
 
 /// The result drops the traffic that would use an egress IP, and does not change in a failover.
-fn outline(route: &v1::PodRoute) -> v1::PodRoute {
+fn strip_egress_ips(route: &v1::PodRoute) -> v1::PodRoute {
     let by_destination = route.by_destination.iter().map(|it| v1::DestinationRoute {
         destinations: it.destinations.clone(),
         egress: it.egress.clone(),
@@ -166,19 +172,19 @@ fn outline(route: &v1::PodRoute) -> v1::PodRoute {
 }
 
 /// Writes the newest checkpoint. If that fails, there is none until a retry succeeds.
-fn write(file: &Path, writes: &Receiver<Write>) {
+fn run_checkpoint_writer(file: &Path, writes: &Receiver<Write>) {
     let mut unwritten = None;
     loop {
-        let first = match writes.recv_timeout(RETRY) {
+        let first = match writes.recv_timeout(RETRY_INTERVAL) {
             Err(RecvTimeoutError::Disconnected) => return,
             first => first.ok(),
         };
         let (mut checkpoints, _done): (Vec<_>, Vec<_>) = first.into_iter().chain(writes.try_iter()).unzip();
         let is_retry = checkpoints.is_empty();
         let Some(checkpoint) = checkpoints.pop().or(unwritten.take()) else { continue };
-        let put = |it: &v1::NodeOrder| files::put(file, &it.encode_to_vec(), 0o600);
-        if let Err(error) = checkpoint.as_ref().map_or_else(|| files::remove(file), put) {
-            let removed = files::remove(file);
+        let put = |it: &v1::NodeOrder| files::write_atomically(file, &it.encode_to_vec(), 0o600);
+        if let Err(error) = checkpoint.as_ref().map_or_else(|| files::remove_if_exists(file), put) {
+            let removed = files::remove_if_exists(file);
             if !is_retry {
                 warn!(%error, ?removed, "cannot write the checkpoint; after a reboot, Pods will wait for the leader");
             }

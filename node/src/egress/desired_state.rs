@@ -44,25 +44,26 @@ impl DesiredState {
         !egress.is_empty() && self.assignments.get(&source).is_some_and(|it| it.epoch != 0 && it.egress != egress)
     }
 
-    pub fn add(&mut self, order: v1::NodeOrder) {
+    pub fn apply_order(&mut self, order: v1::NodeOrder) {
         if let Some(assignments) = order.assignments {
-            self.assignments = by_address(assignments.items, |it| &it.address).collect();
+            self.assignments = key_by_address(assignments.items, |it| &it.address).collect();
             self.has_assignments = true;
         }
-        for (address, hand_over) in by_address(order.hand_overs, |it| &it.address) {
+        for (address, hand_over) in key_by_address(order.hand_overs, |it| &it.address) {
             self.hand_overs
-                .insert(address, hand_over.connections.iter().filter_map(|it| connection(address, it)).collect());
+                .insert(address, hand_over.connections.iter().filter_map(|it| parse_connection(address, it)).collect());
         }
         if let Some(topology) = order.topology {
             let tagged = topology.nodes.iter().filter(|node| !node.vlans.is_empty());
-            self.vlans =
-                tagged.map(|it| (it.name.clone(), it.vlans.iter().copied().filter_map(vlan_id).collect())).collect();
-            self.nodes = topology.nodes.into_iter().map(|node| (node.name, parsed(&node.addresses))).collect();
-            (self.networks, self.pools) = (parsed(&topology.networks), parsed(&topology.pools));
+            self.vlans = tagged
+                .map(|it| (it.name.clone(), it.vlans.iter().copied().filter_map(parse_vlan_id).collect()))
+                .collect();
+            self.nodes = topology.nodes.into_iter().map(|node| (node.name, parse_all(&node.addresses))).collect();
+            (self.networks, self.pools) = (parse_all(&topology.networks), parse_all(&topology.pools));
             let pool = |it: v1::topology::Pool| Pool {
-                addresses: parsed(&it.addresses),
+                addresses: parse_all(&it.addresses),
                 gateway: it.gateway.parse().ok(),
-                vlan: vlan_id(it.vlan),
+                vlan: parse_vlan_id(it.vlan),
                 name: it.name,
             };
             self.named_pools = topology.named_pools.into_iter().map(pool).collect();
@@ -70,31 +71,34 @@ impl DesiredState {
         if order.all_routes {
             (self.routes, self.has_routes) = (BTreeMap::new(), true);
         }
-        for address in parsed::<IpAddr>(&order.ended_routes) {
+        for address in parse_all::<IpAddr>(&order.ended_routes) {
             self.routes.remove(&address);
         }
-        self.routes.extend(by_address(order.routes, |it| &it.address));
+        self.routes.extend(key_by_address(order.routes, |it| &it.address));
     }
 }
 
-pub fn vlan_id(field: u32) -> Option<u16> {
+pub fn parse_vlan_id(field: u32) -> Option<u16> {
     field.try_into().ok().filter(|id| *id != 0)
 }
 
-pub fn by_address<T>(items: impl IntoIterator<Item = T>, address: fn(&T) -> &str) -> impl Iterator<Item = (IpAddr, T)> {
+pub fn key_by_address<T>(
+    items: impl IntoIterator<Item = T>,
+    address: fn(&T) -> &str,
+) -> impl Iterator<Item = (IpAddr, T)> {
     items.into_iter().filter_map(move |item| Some((address(&item).parse().ok()?, item)))
 }
 
-fn parsed<T: FromStr>(texts: &[String]) -> Vec<T> {
+fn parse_all<T: FromStr>(texts: &[String]) -> Vec<T> {
     texts.iter().filter_map(|text| text.parse().ok()).collect()
 }
 
-fn connection(address: IpAddr, message: &v1::TrackedConnection) -> Option<Connection> {
+fn parse_connection(address: IpAddr, message: &v1::TrackedConnection) -> Option<Connection> {
     let server = message.server.parse().ok()?;
     Some(Connection {
         protocol: message.protocol.try_into().ok()?,
         client: message.pod.parse().ok()?,
-        asked: server,
+        original_destination: server,
         source: SocketAddr::new(address, message.source_port.try_into().ok()?),
         server,
         timeout_seconds: message.timeout_seconds,
@@ -103,7 +107,7 @@ fn connection(address: IpAddr, message: &v1::TrackedConnection) -> Option<Connec
 }
 
 /// A connection as the next Egress Node will see it, which is after the DNAT of the Pod's Node.
-pub fn tracked(connection: &Connection) -> v1::TrackedConnection {
+pub fn to_tracked_connection(connection: &Connection) -> v1::TrackedConnection {
     v1::TrackedConnection {
         protocol: connection.protocol.into(),
         pod: connection.client.to_string(),

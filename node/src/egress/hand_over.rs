@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use holdfast_api::v1;
 use tracing::warn;
 
-use super::desired_state::tracked;
+use super::desired_state::to_tracked_connection;
 use super::plan::{Plan, Verdict};
 use crate::netlink::conntrack::{Connection, Entry};
 use crate::netlink::socket::Netlink;
@@ -16,7 +16,7 @@ use crate::netlink::socket::Netlink;
 const HANDED_MAX: usize = 30_000;
 
 /// The connections of addresses that this Node releases. `is_local` returns whether a Pod runs here.
-pub fn export(
+pub fn export_connections(
     netlink: &Netlink,
     addresses: &BTreeSet<IpAddr>,
     is_local: impl Fn(IpAddr) -> bool,
@@ -30,7 +30,7 @@ pub fn export(
             // It keeps its translated port when it goes into the tunnel.
             connection.client.set_port(connection.source.port());
         }
-        all.entry(connection.source.ip()).or_default().push(tracked(&connection));
+        all.entry(connection.source.ip()).or_default().push(to_tracked_connection(&connection));
     }
     Ok(all
         .into_iter()
@@ -39,12 +39,16 @@ pub fn export(
 }
 
 /// Imports another Node's connections, but only for the Pods that the leader has sent.
-pub fn import(netlink: &Netlink, plan: &Plan, connections: impl Iterator<Item = Connection>) -> io::Result<()> {
+pub fn import_connections(
+    netlink: &Netlink,
+    plan: &Plan,
+    connections: impl Iterator<Item = Connection>,
+) -> io::Result<()> {
     let key = |it: &Connection| (it.protocol, it.client, it.server);
     let tunnelled = |it: &Connection| (it.protocol, it.source, it.server);
     let pod = |it: &Connection| {
         let verdict = Verdict::Snat(it.source.ip());
-        plan.pods.get(&it.client.ip()).filter(|pod| pod.paths.at(it.server.ip()).verdict == verdict)
+        plan.pods.get(&it.client.ip()).filter(|pod| pod.paths.value_at(it.server.ip()).verdict == verdict)
     };
     let mut handed: HashMap<_, _> = connections.filter(|it| pod(it).is_some()).map(|it| (key(&it), it)).collect();
     // The connections of this Node's own Pods are tracked here already, on their way into the tunnel.
@@ -53,8 +57,8 @@ pub fn import(netlink: &Netlink, plan: &Plan, connections: impl Iterator<Item = 
     let mut result = Ok(());
     for entry in local {
         let Some(connection) = handed.remove(&tunnelled(&entry.connection)) else { continue };
-        let Connection { client, asked, .. } = entry.connection;
-        result = result.and(entry.replace(netlink, &Connection { client, asked, ..connection }));
+        let Connection { client, original_destination, .. } = entry.connection;
+        result = result.and(entry.replace(netlink, &Connection { client, original_destination, ..connection }));
     }
     // Another Node's message must not keep this one from hosting the IP.
     if let Err(error) = handed.values().map(|it| it.add(netlink)).fold(result, Result::and) {

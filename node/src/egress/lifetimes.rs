@@ -14,9 +14,9 @@ use crate::netlink::socket::Netlink;
 /// Two readings of one lease's end differ by less than this.
 const JITTER: Duration = Duration::from_millis(50);
 /// The retry interval while a renewal is due, but would not postpone the expiry.
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-pub type Placed = BTreeSet<(IpAddr, u32)>;
+pub type LinkAddresses = BTreeSet<(IpAddr, u32)>;
 
 #[derive(Clone, Copy)]
 struct Renewal {
@@ -33,46 +33,52 @@ impl Renewal {
     ///
     /// Linux counts whole seconds, and checks at most once a second, so it can be late by 1.1 s. Its timer wheel can
     /// also delay a long timer by a seventh, and by 0.25 s more to align it.
-    fn at(now: Instant, end: Instant) -> Renewal {
+    fn new(now: Instant, end: Instant) -> Renewal {
         let left = end.saturating_duration_since(now);
         let seconds = (left + Duration::from_millis(800)).min((left + Duration::from_millis(1_600)) * 7 / 8).as_secs();
         let length = Duration::from_secs(seconds);
         Renewal { seconds: u32::try_from(seconds).unwrap_or(0), end, expiry: now + length, next: now + length / 3 }
     }
 
-    fn replaces(&self, last: &Renewal, now: Instant) -> bool {
+    fn should_replace(&self, last: &Renewal, now: Instant) -> bool {
         self.end + JITTER < last.end || (now >= last.next && self.expiry > last.expiry)
     }
 }
 
 pub struct Lifetimes {
     netlink: Netlink,
-    installed: Placed,
+    installed: LinkAddresses,
     last: Option<Renewal>,
 }
 
 impl Lifetimes {
     pub fn open() -> io::Result<Lifetimes> {
-        Ok(Lifetimes { netlink: Netlink::route()?, installed: Placed::new(), last: None })
+        Ok(Lifetimes { netlink: Netlink::open_route()?, installed: LinkAddresses::new(), last: None })
     }
 
-    /// The time of the next call to [`Lifetimes::set`].
-    pub fn due(&self, now: Instant) -> Option<Instant> {
+    /// The time of the next call to [`Lifetimes::reconcile_addresses`].
+    pub fn next_deadline(&self, now: Instant) -> Option<Instant> {
         let last = self.last.filter(|_| !self.installed.is_empty())?;
-        Some(if last.next > now { last.next } else { now + RETRY })
+        Some(if last.next > now { last.next } else { now + RETRY_INTERVAL })
     }
 
     /// Reconciles the addresses with `wanted`, for a lease that lasts until `end`. Returns those that the kernel
     /// rejects.
-    pub fn set(&mut self, wanted: Placed, end: Instant, is_forced: bool) -> Vec<(IpAddr, io::Error)> {
+    pub fn reconcile_addresses(
+        &mut self,
+        wanted: LinkAddresses,
+        end: Instant,
+        is_forced: bool,
+    ) -> Vec<(IpAddr, io::Error)> {
         for (address, link) in self.installed.extract_if(.., |it| !wanted.contains(it)) {
             if let Err(error) = remove_address(&self.netlink, link, address) {
                 debug!(%error, "failed to remove an address; it will expire");
             }
         }
         let now = Instant::now();
-        let renewal = Renewal::at(now, end);
-        let is_due = is_forced || self.installed != wanted || self.last.is_none_or(|last| renewal.replaces(&last, now));
+        let renewal = Renewal::new(now, end);
+        let is_due =
+            is_forced || self.installed != wanted || self.last.is_none_or(|last| renewal.should_replace(&last, now));
         if !is_due || renewal.seconds == 0 {
             return Vec::new();
         }
@@ -88,7 +94,7 @@ impl Lifetimes {
 fn an_address_is_gone_two_seconds_after_any_lease() {
     let now = Instant::now();
     for left in (0..=600_000).step_by(10).map(Duration::from_millis) {
-        let length = Renewal::at(now, now + left).expiry - now;
+        let length = Renewal::new(now, now + left).expiry - now;
         let late = Duration::from_millis(1_100).max(length / 7 + Duration::from_millis(250));
         assert!(length + late < left + Duration::from_secs(2), "{length:?} for {left:?}");
     }
@@ -98,7 +104,7 @@ fn an_address_is_gone_two_seconds_after_any_lease() {
 fn an_address_outlasts_late_grants_with_few_renewals_and_follows_a_shorter_lease_at_once() {
     for lease in [1_000, 1_500, 3_000, 30_000].map(Duration::from_millis) {
         let start = Instant::now();
-        let (mut end, mut last, mut renewals) = (start + lease, Renewal::at(start, start + lease), 0);
+        let (mut end, mut last, mut renewals) = (start + lease, Renewal::new(start, start + lease), 0);
         for hundredth in 1..=1_000 {
             let now = start + lease * hundredth / 100;
             // Every other lease has an election, after which the witnesses are as late as they can be.
@@ -106,13 +112,13 @@ fn an_address_outlasts_late_grants_with_few_renewals_and_follows_a_shorter_lease
                 end = now + lease;
             }
             assert!(now + lease / 4 < last.expiry, "{lease:?} after {hundredth} hundredths");
-            let renewal = Renewal::at(now, end);
-            if renewal.replaces(&last, now) {
+            let renewal = Renewal::new(now, end);
+            if renewal.should_replace(&last, now) {
                 (last, renewals) = (renewal, renewals + 1);
             }
         }
         assert!(renewals <= 50, "{renewals} renewals in ten leases of {lease:?}");
-        let restart = Renewal::at(start, start + Duration::from_mins(1));
-        assert!(Renewal::at(start, start + lease).replaces(&restart, start));
+        let restart = Renewal::new(start, start + Duration::from_mins(1));
+        assert!(Renewal::new(start, start + lease).should_replace(&restart, start));
     }
 }

@@ -51,8 +51,8 @@ mod ruleset;
 mod runtime;
 mod session;
 pub mod simulated;
-mod standing;
 mod state;
+mod status;
 mod streams;
 mod tables;
 #[cfg(test)]

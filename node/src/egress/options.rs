@@ -60,8 +60,8 @@ impl GatewayOptions {
     pub const RESERVED_LINKS: [&str; 2] = [tunnel::NAME, route_link::PEER];
 
     /// Marks count down from the mask, because other programs favour small values.
-    pub(super) fn mark(&self, way: RouteClass) -> u32 {
-        self.mark_mask - (way.0 << self.mark_mask.trailing_zeros())
+    pub(super) fn mark_for(&self, route_class: RouteClass) -> u32 {
+        self.mark_mask - (route_class.0 << self.mark_mask.trailing_zeros())
     }
 
     /// The whole mark of the Node's ICMP errors to the Pods of other Nodes. They have no mark of another program to keep.
@@ -69,8 +69,8 @@ impl GatewayOptions {
         0x7600_3000 & !self.mark_mask
     }
 
-    pub(super) fn table(&self, way: RouteClass) -> u32 {
-        self.route_table + way.0
+    pub(super) fn table_for(&self, route_class: RouteClass) -> u32 {
+        self.route_table + route_class.0
     }
 
     /// The route classes available for the gateways of pools.

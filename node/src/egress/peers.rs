@@ -29,14 +29,14 @@ impl Peers {
 
     /// The time between two probes of each peer. Thousands of simulated agents share one machine, and would spend most
     /// of it on probes, which the controller never sees.
-    pub fn probe_period(&self) -> Duration {
+    pub fn probe_interval(&self) -> Duration {
         Duration::from_secs(if matches!(self, Peers::Tunnel(_)) { 1 } else { 10 })
     }
 
     /// Call periodically, because the data plane may have created the tunnel since the last call.
-    pub fn attach(&mut self) {
+    pub fn bind_to_tunnel(&mut self) {
         if let Peers::Tunnel(socket) = self {
-            drop(socket.get_mut().attach());
+            drop(socket.get_mut().bind_to_link());
         }
     }
 
@@ -46,7 +46,7 @@ impl Peers {
             Peers::Tunnel(socket) => socket.get_mut(),
             Peers::Simulated { send, .. } => return send(node, message),
         };
-        if let Err(error) = socket.send(tunnel::mac(node), &message.encode_length_delimited_to_vec()) {
+        if let Err(error) = socket.send(tunnel::mac_for_node(node), &message.encode_length_delimited_to_vec()) {
             debug!(%error, node, "failed to send a message to a peer agent");
         }
     }

@@ -8,7 +8,7 @@ use ipnet::IpNet;
 
 use super::desired_state::DesiredState;
 use super::options::GatewayOptions;
-use super::routing::{Exit, uplinks};
+use super::routing::{Exit, find_uplinks};
 use crate::netlink::ip::{Family, Networks};
 use crate::netlink::network::{Link, Network};
 use crate::netlink::ranges::Ranges;
@@ -103,7 +103,7 @@ impl<'a> Pod<'a> {
         Pod {
             route,
             is_local: route.node == node,
-            paths: Ranges::by_longest_prefix(Family::of(address), rest, prefixes),
+            paths: Ranges::by_longest_prefix(Family::from_address(address), rest, prefixes),
         }
     }
 
@@ -154,15 +154,16 @@ impl<'a> Plan<'a> {
         let internal = [&orders.networks, &orders.pools, &options.except].into_iter().flatten().copied().chain(nodes);
         let internal: Networks = internal.chain(NEVER_ROUTED.map(|it| it.parse().expect("a CIDR"))).collect();
         let own = orders.nodes.get(node).map_or(&[][..], Vec::as_slice);
-        let shown = network.theirs().filter(|it| own.contains(&it.network.addr())).map(|it| it.link);
-        let uplinks = uplinks(network, &internal, shown.chain(exits.values().map(|exit| exit.link)));
+        let shown = network.node_addresses().filter(|it| own.contains(&it.network.addr())).map(|it| it.link);
+        let uplinks = find_uplinks(network, &internal, shown.chain(exits.values().map(|exit| exit.link)));
         let is_bridge = |link: &u32| uplinks.contains(link) && network.links[link].kind == "bridge";
         let lans = network.main_routes.iter().filter(|it| it.gateway.is_none() && is_bridge(&it.link));
         let lans: Vec<_> = lans.map(|route| route.destination).collect();
         let ports = uplinks.iter().filter(|link| is_bridge(link)).flat_map(|link| network.outward_ports(*link));
         let ports = ports.map(|(index, port)| (index, port.name.as_str())).collect();
         let uplinks = uplinks.iter().map(|link| (*link, network.links[link].name.as_str())).collect();
-        let own_ips = own.iter().copied().filter(|ip| network.theirs().any(|it| it.network.addr() == *ip)).collect();
+        let own_ips =
+            own.iter().copied().filter(|ip| network.node_addresses().any(|it| it.network.addr() == *ip)).collect();
         Plan {
             options,
             orders,
@@ -185,7 +186,9 @@ impl<'a> Plan<'a> {
 
     /// The Node's first IP of each family.
     pub fn node_ips(&self) -> impl Iterator<Item = IpAddr> {
-        Family::BOTH.into_iter().filter_map(|family| self.own_ips.iter().copied().find(|it| Family::of(*it) == family))
+        Family::BOTH
+            .into_iter()
+            .filter_map(|family| self.own_ips.iter().copied().find(|it| Family::from_address(*it) == family))
     }
 
     pub fn bridges(&self) -> impl Iterator<Item = &'a Link> {
@@ -199,22 +202,23 @@ impl<'a> Plan<'a> {
     }
 
     /// The egress IPs in use that come from a pool.
-    pub fn leased(&self) -> impl Iterator<Item = IpAddr> {
+    pub fn leased_ips(&self) -> impl Iterator<Item = IpAddr> {
         self.exits.keys().copied().filter(|address| self.orders.assignments[address].epoch != 0)
     }
 
     /// The leased IPs, and any that are still on an interface.
-    pub fn held(&self) -> impl Iterator<Item = IpAddr> {
-        self.leased().chain(self.network.ours().map(|it| it.network.addr()))
+    pub fn held_ips(&self) -> impl Iterator<Item = IpAddr> {
+        self.leased_ips().chain(self.network.agent_addresses().map(|it| it.network.addr()))
     }
 
     /// The addresses that need a lease. A pool that has addresses of Pods or Nodes by mistake must not cut these off.
-    pub fn fenced(&self) -> Networks {
+    pub fn fenced_networks(&self) -> Networks {
         let DesiredState { pools, networks, nodes, .. } = self.orders;
         let is_apart = |pool: &IpNet| !networks.iter().any(|it| it.contains(pool) || pool.contains(it));
-        let of_nodes = self.network.theirs().map(|it| it.network.addr()).chain(nodes.values().flatten().copied());
+        let of_nodes =
+            self.network.node_addresses().map(|it| it.network.addr()).chain(nodes.values().flatten().copied());
         let pools = of_nodes.fold(pools.iter().copied().filter(is_apart).collect(), Networks::without);
-        pools.all().chain(self.held().map(IpNet::from)).collect()
+        pools.cidrs().chain(self.held_ips().map(IpNet::from)).collect()
     }
 
     pub fn local_pods(&self) -> impl Iterator<Item = (IpAddr, &Pod<'a>)> {
@@ -222,7 +226,7 @@ impl<'a> Plan<'a> {
     }
 
     /// The Pods of other Nodes that use this Node as their Egress Node.
-    pub fn guests(&self) -> impl Iterator<Item = (IpAddr, &Pod<'a>)> {
+    pub fn remote_pods(&self) -> impl Iterator<Item = (IpAddr, &Pod<'a>)> {
         let leaves_here = |pod: &Pod| pod.paths.values().any(|path| matches!(path.verdict, Verdict::Snat(_)));
         self.pods.iter().filter(move |(_, pod)| !pod.is_local && leaves_here(pod)).map(|(address, pod)| (*address, pod))
     }

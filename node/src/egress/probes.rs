@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A peer is unreachable after missing this many probes in a row.
-const MISSES: u8 = 3;
+const MISSES_MAX: u8 = 3;
 
 #[derive(Default)]
 pub struct Probes(BTreeMap<String, Peer>);
@@ -17,7 +17,7 @@ struct Peer {
 
 impl Probes {
     /// Records that a probe was sent to each of these peers.
-    pub fn note_round(&mut self, nodes: &BTreeSet<String>) {
+    pub fn record_round(&mut self, nodes: &BTreeSet<String>) {
         self.0.retain(|node, _| nodes.contains(node));
         for node in nodes {
             let peer = self.0.entry(node.clone()).or_default();
@@ -25,26 +25,26 @@ impl Probes {
         }
     }
 
-    pub fn note_echo(&mut self, node: &str) {
+    pub fn record_reply(&mut self, node: &str) {
         if let Some(peer) = self.0.get_mut(node) {
             *peer = Peer { has_answered: true, unanswered: 0 };
         }
     }
 
     /// Whether a peer has an unanswered probe, but does not count as unreachable yet.
-    pub fn is_in_doubt(&self) -> bool {
-        self.0.values().any(|peer| (1..=MISSES).contains(&peer.unanswered))
+    pub fn has_pending_probe(&self) -> bool {
+        self.0.values().any(|peer| (1..=MISSES_MAX).contains(&peer.unanswered))
     }
 
-    pub fn reached(&self) -> Vec<String> {
-        self.nodes(|peer| peer.has_answered && peer.unanswered <= MISSES)
+    pub fn reachable(&self) -> Vec<String> {
+        self.filter_peers(|peer| peer.has_answered && peer.unanswered <= MISSES_MAX)
     }
 
-    pub fn unreached(&self) -> Vec<String> {
-        self.nodes(|peer| peer.unanswered > MISSES)
+    pub fn unreachable(&self) -> Vec<String> {
+        self.filter_peers(|peer| peer.unanswered > MISSES_MAX)
     }
 
-    fn nodes(&self, counts: fn(&Peer) -> bool) -> Vec<String> {
+    fn filter_peers(&self, counts: fn(&Peer) -> bool) -> Vec<String> {
         self.0.iter().filter(|(_, peer)| counts(peer)).map(|(node, _)| node.clone()).collect()
     }
 }

@@ -10,7 +10,7 @@ use ipnet::IpNet;
 use netlink_packet_route::link::LinkFlags;
 use netlink_packet_route::route::RouteHeader;
 
-use super::desired_state::{DesiredState, vlan_id};
+use super::desired_state::{DesiredState, parse_vlan_id};
 use super::options::{GatewayOptions, RouteClass};
 use crate::netlink::ip::{Family, Networks};
 use crate::netlink::network::{Link, Network, Route};
@@ -26,7 +26,7 @@ const ETH_DATA_LEN: u32 = 1500;
 #[derive(Clone, Copy)]
 pub struct Exit {
     pub link: u32,
-    pub way: RouteClass,
+    pub route_class: RouteClass,
     /// Whether `link` is the route link. Then the traffic leaves by whichever uplink the Node's routes choose.
     pub is_routed: bool,
 }
@@ -69,7 +69,7 @@ pub struct Routing {
 impl Routing {
     /// Reconciles the tunnel, routes and rules with the desired state. A failure for one address affects only that one.
     /// `advertised_on` names the route link, if the Node advertises addresses.
-    pub fn put(
+    pub fn reconcile(
         netlink: &Netlink,
         network: &mut Network,
         node: &str,
@@ -77,7 +77,7 @@ impl Routing {
         advertised_on: Option<&str>,
         orders: &DesiredState,
     ) -> io::Result<Routing> {
-        let assigned = orders.assignments.values().filter_map(|it| vlan_id(it.vlan));
+        let assigned = orders.assignments.values().filter_map(|it| parse_vlan_id(it.vlan));
         let vlans = orders.vlans.get(node).into_iter().flatten().copied().chain(assigned).collect();
         let trunk = find_main_uplink(network, node, options, orders).map(|it| vlan::find_trunk(network, it));
         let vlan_errors = vlan::reconcile_links(netlink, network, trunk, &vlans)?;
@@ -85,26 +85,28 @@ impl Routing {
         if advertised_on.is_none() {
             route_link::remove(netlink, network)?;
         }
-        let route_link = advertised_on.map(|name| route_link::put(netlink, network, name).map_err(Arc::new));
+        let route_link = advertised_on.map(|name| route_link::ensure_link(netlink, network, name).map_err(Arc::new));
         let tunnel =
-            wanted_tunnel(network, node, options, orders).and_then(|it| Ok((it.put(netlink, network)?, it.mtu)));
+            desired_tunnel(network, node, options, orders).and_then(|it| Ok((it.reconcile(netlink, network)?, it.mtu)));
         let mut tables =
             Tables { netlink, network, options, route_link, vlan_errors, routes: Vec::new(), rules: Vec::new() };
         let tunnel = tunnel.and_then(|(link, mtu)| {
-            for family in network.theirs().map(|it| Family::of(it.network.addr())).collect::<BTreeSet<_>>() {
-                tables.fill(RouteClass::TUNNEL, link, tunnel::next_hop(family).into())?;
+            for family in
+                network.node_addresses().map(|it| Family::from_address(it.network.addr())).collect::<BTreeSet<_>>()
+            {
+                tables.add_gateway_routes(RouteClass::TUNNEL, link, tunnel::next_hop(family).into())?;
                 tables.rules.push(MarkRule {
                     family,
                     priority: options.rule_priority,
                     from_link: Some("lo".to_owned()),
                     mark: options.icmp_error_mark(),
                     mask: u32::MAX,
-                    table: options.table(RouteClass::TUNNEL),
+                    table: options.table_for(RouteClass::TUNNEL),
                 });
             }
             Ok(mtu)
         });
-        let exits = orders.assignments.iter().map(|(address, it)| (*address, tables.exit(*address, it))).collect();
+        let exits = orders.assignments.iter().map(|(address, it)| (*address, tables.add_exit(*address, it))).collect();
         set_rules(netlink, &tables.rules)?;
         let mut unwanted = network.our_routes.iter().filter(|route| !tables.routes.contains(route));
         unwanted.try_for_each(|route| remove_route(netlink, route))?;
@@ -122,15 +124,21 @@ fn find_main_uplink(network: &Network, node: &str, options: &GatewayOptions, ord
     if let Some(name) = &options.interface {
         return network.link_named(name);
     }
-    let own = orders.nodes.get(node)?.iter().find_map(|ip| network.theirs().find(|it| it.network.addr() == *ip))?;
+    let own =
+        orders.nodes.get(node)?.iter().find_map(|ip| network.node_addresses().find(|it| it.network.addr() == *ip))?;
     let default = network.main_routes.iter().find(|it| it.destination.prefix_len() == 0);
     if is_virtual(network.links.get(&own.link)?) { default.map(|it| it.link) } else { Some(own.link) }
 }
 
-fn wanted_tunnel(network: &Network, node: &str, options: &GatewayOptions, orders: &DesiredState) -> io::Result<Tunnel> {
+fn desired_tunnel(
+    network: &Network,
+    node: &str,
+    options: &GatewayOptions,
+    orders: &DesiredState,
+) -> io::Result<Tunnel> {
     let listed = orders.nodes.get(node).map_or(&[][..], Vec::as_slice);
     let found = listed.iter().find_map(|local| {
-        let address = network.theirs().find(|it| it.network.addr() == *local)?;
+        let address = network.node_addresses().find(|it| it.network.addr() == *local)?;
         let link = network.links.get(&address.link)?;
         let is_virtual = is_virtual(link);
         let outward = network.main_routes.iter().filter(|it| is_virtual && it.destination.prefix_len() == 0);
@@ -140,21 +148,21 @@ fn wanted_tunnel(network: &Network, node: &str, options: &GatewayOptions, orders
     let why =
         || format!("the tunnel has no local endpoint: no interface has any of the Node's status.addresses {listed:?}");
     let (local, mtu) = found.ok_or_else(|| io::Error::other(why()))?;
-    let family = Family::of(local);
+    let family = Family::from_address(local);
     let peers = orders.nodes.iter().filter(|(name, _)| *name != node).filter_map(|(name, addresses)| {
-        Some((tunnel::mac(name), *addresses.iter().find(|it| Family::of(**it) == family)?))
+        Some((tunnel::mac_for_node(name), *addresses.iter().find(|it| Family::from_address(**it) == family)?))
     });
     let (vni, port, mtu) = (options.tunnel_vni, options.tunnel_port, mtu.saturating_sub(family.pick(50, 70)));
-    Ok(Tunnel { vni, port, local, mac: tunnel::mac(node), mtu, peers: peers.collect() })
+    Ok(Tunnel { vni, port, local, mac: tunnel::mac_for_node(node), mtu, peers: peers.collect() })
 }
 
 /// Whether an address of a pool is routed, if the Node advertises addresses.
 pub fn is_on_no_lan(network: &Network, address: IpAddr, gateway: Option<IpNet>) -> bool {
-    gateway.is_none() && network.lan_of(address).is_none()
+    gateway.is_none() && network.find_lan_address(address).is_none()
 }
 
 /// The link that an address of a pool belongs on, unless it is routed.
-pub fn link_for(
+pub fn choose_link(
     network: &Network,
     options: &GatewayOptions,
     address: IpAddr,
@@ -162,11 +170,11 @@ pub fn link_for(
     vlan: Option<u16>,
 ) -> Result<u32, ExitError> {
     if let Some(id) = vlan {
-        let is_on_subnet = |link: u32| network.lan_of(address).is_some_and(|it| it.link == link);
+        let is_on_subnet = |link: u32| network.find_lan_address(address).is_some_and(|it| it.link == link);
         let best = vlan::find_links(network, id).min_by_key(|link| !is_on_subnet(*link));
         return best.ok_or(ExitError::VlanMissing { id });
     }
-    match (network.lan_of(address), &options.interface) {
+    match (network.find_lan_address(address), &options.interface) {
         (Some(near), _) => Ok(near.link),
         (None, Some(name)) => {
             network.link_named(name).ok_or_else(|| ExitError::InterfaceMissing { name: name.clone() })
@@ -190,10 +198,10 @@ pub fn leaves_cluster(route: &Route, internal: &Networks) -> bool {
 }
 
 /// The links that lead to other machines. A veth, or a bridge of them, leads to Pods unless something shows otherwise.
-pub fn uplinks(network: &Network, internal: &Networks, shown: impl IntoIterator<Item = u32>) -> BTreeSet<u32> {
+pub fn find_uplinks(network: &Network, internal: &Networks, shown: impl IntoIterator<Item = u32>) -> BTreeSet<u32> {
     let outward = network.links.iter().filter(|(_, link)| !matches!(&*link.kind, "bridge" | "veth" | "dummy"));
     let outward: BTreeSet<_> = outward.flat_map(|(index, link)| link.master.into_iter().chain([*index])).collect();
-    let numbered = network.theirs().map(|it| it.link).filter(|link| outward.contains(link));
+    let numbered = network.node_addresses().map(|it| it.link).filter(|link| outward.contains(link));
     // An unnumbered link has only its routes to show. A host route without a gateway may be that of an unknown Pod.
     let shows_uplink = |Route { destination, gateway, link, .. }: &Route| match gateway {
         _ if destination.prefix_len() == 0 => true,
@@ -201,7 +209,8 @@ pub fn uplinks(network: &Network, internal: &Networks, shown: impl IntoIterator<
         None => outward.contains(link) && destination.prefix_len() < destination.max_prefix_len(),
     };
     let routed = network.main_routes.iter().filter(|it| shows_uplink(it) && leaves_cluster(it, internal));
-    let all = numbered.chain(routed.map(|route| route.link)).chain(network.ours().map(|it| it.link)).chain(shown);
+    let all =
+        numbered.chain(routed.map(|route| route.link)).chain(network.agent_addresses().map(|it| it.link)).chain(shown);
     all.filter(|index| network.links.get(index).is_some_and(|link| !link.flags.contains(LinkFlags::Loopback))).collect()
 }
 
@@ -218,45 +227,59 @@ struct Tables<'a> {
 }
 
 impl Tables<'_> {
-    fn exit(&mut self, address: IpAddr, assignment: &v1::Assignment) -> Result<Exit, ExitError> {
+    fn add_exit(&mut self, address: IpAddr, assignment: &v1::Assignment) -> Result<Exit, ExitError> {
         let (network, gateway) = (self.network, assignment.gateway.parse::<IpNet>().ok());
-        match (network.theirs().find(|it| it.network.addr() == address), assignment.epoch) {
-            (Some(own), 0) => return Ok(Exit { link: own.link, way: RouteClass::DIRECT, is_routed: false }),
+        match (network.node_addresses().find(|it| it.network.addr() == address), assignment.epoch) {
+            (Some(own), 0) => return Ok(Exit { link: own.link, route_class: RouteClass::DIRECT, is_routed: false }),
             (None, 0) => return Err(ExitError::StaticIpRemoved),
             (Some(_), _) => return Err(ExitError::ForeignAddress),
             (None, _) => {}
         }
         if let Some(link) = self.route_link.clone().filter(|_| is_on_no_lan(network, address, gateway)) {
-            return Ok(Exit { link: link.map_err(ExitError::RouteLink)?, way: RouteClass::DIRECT, is_routed: true });
+            return Ok(Exit {
+                link: link.map_err(ExitError::RouteLink)?,
+                route_class: RouteClass::DIRECT,
+                is_routed: true,
+            });
         }
-        let vlan = vlan_id(assignment.vlan);
+        let vlan = parse_vlan_id(assignment.vlan);
         check_vlan(&self.vlan_errors, vlan)?;
-        let link = link_for(network, self.options, address, gateway, vlan)?;
-        let Some(gateway) = gateway else { return Ok(Exit { link, way: RouteClass::DIRECT, is_routed: false }) };
-        let way = self.way(link, gateway).ok_or(ExitError::MarksExhausted)?;
-        self.fill(way, link, gateway).map_err(|source| ExitError::Route { gateway: gateway.addr(), source })?;
-        Ok(Exit { link, way, is_routed: false })
+        let link = choose_link(network, self.options, address, gateway, vlan)?;
+        let Some(gateway) = gateway else {
+            return Ok(Exit { link, route_class: RouteClass::DIRECT, is_routed: false });
+        };
+        let route_class = self.choose_route_class(link, gateway).ok_or(ExitError::MarksExhausted)?;
+        self.add_gateway_routes(route_class, link, gateway)
+            .map_err(|source| ExitError::Route { gateway: gateway.addr(), source })?;
+        Ok(Exit { link, route_class, is_routed: false })
     }
 
     /// The route class that already leads to this gateway, or else a free one.
-    fn way(&self, link: u32, gateway: IpNet) -> Option<RouteClass> {
+    fn choose_route_class(&self, link: u32, gateway: IpNet) -> Option<RouteClass> {
         let known = || self.network.our_routes.iter().chain(&self.routes);
-        let leads_there =
-            |way: &RouteClass| self.routes_of(*way, link, gateway).iter().all(|it| known().any(|route| route == it));
-        let is_free = |way: &RouteClass| known().all(|route| route.table != self.options.table(*way));
+        let leads_there = |route_class: &RouteClass| {
+            self.gateway_routes(*route_class, link, gateway).iter().all(|it| known().any(|route| route == it))
+        };
+        let is_free =
+            |route_class: &RouteClass| known().all(|route| route.table != self.options.table_for(*route_class));
         self.options.spare_classes().find(leads_there).or_else(|| self.options.spare_classes().find(is_free))
     }
 
-    fn routes_of(&self, way: RouteClass, link: u32, gateway: IpNet) -> [Route; 2] {
-        let subnet = Route { table: self.options.table(way), destination: gateway.trunc(), gateway: None, link };
+    fn gateway_routes(&self, route_class: RouteClass, link: u32, gateway: IpNet) -> [Route; 2] {
+        let subnet =
+            Route { table: self.options.table_for(route_class), destination: gateway.trunc(), gateway: None, link };
         [
             subnet,
-            Route { destination: Family::of(gateway.addr()).everything(), gateway: Some(gateway.addr()), ..subnet },
+            Route {
+                destination: Family::from_address(gateway.addr()).default_route(),
+                gateway: Some(gateway.addr()),
+                ..subnet
+            },
         ]
     }
 
-    fn fill(&mut self, way: RouteClass, link: u32, gateway: IpNet) -> io::Result<()> {
-        for route in self.routes_of(way, link, gateway) {
+    fn add_gateway_routes(&mut self, route_class: RouteClass, link: u32, gateway: IpNet) -> io::Result<()> {
+        for route in self.gateway_routes(route_class, link, gateway) {
             if !self.routes.contains(&route) {
                 if !self.network.our_routes.contains(&route) {
                     add_route(self.netlink, &route)?;
@@ -264,12 +287,12 @@ impl Tables<'_> {
                 self.routes.push(route);
             }
         }
-        let (family, options) = (Family::of(gateway.addr()), self.options);
+        let (family, options) = (Family::from_address(gateway.addr()), self.options);
         let rule = |priority, from_link, table| MarkRule {
             family,
             priority,
             from_link,
-            mark: options.mark(way),
+            mark: options.mark_for(route_class),
             mask: options.mark_mask,
             table,
         };
@@ -279,7 +302,7 @@ impl Tables<'_> {
         let exceptions = ["lo".to_owned()].into_iter().chain(exit);
         let exceptions =
             exceptions.map(|link| rule(options.rule_priority - 1, Some(link), RouteHeader::RT_TABLE_MAIN.into()));
-        for rule in exceptions.chain([rule(options.rule_priority, None, options.table(way))]) {
+        for rule in exceptions.chain([rule(options.rule_priority, None, options.table_for(route_class))]) {
             if !self.rules.contains(&rule) {
                 self.rules.push(rule);
             }

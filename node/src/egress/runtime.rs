@@ -14,11 +14,11 @@ use tracing::{info, warn};
 use super::advertiser::Permits;
 use super::data_plane::Event;
 use super::failpoints::Failpoints;
-use super::fence::{Wanted, Written};
+use super::fence::{CommittedFence, DesiredFence};
 use super::peers::Peers;
 use super::session::{Input, Output, Session};
-use super::standing::Standing;
 use super::state::State;
+use super::status::DataPlaneStatus;
 use super::streams::Leader;
 
 /// After this time, an update of the data plane counts as hung.
@@ -28,10 +28,10 @@ const UPDATE_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Runtime {
     pub leaders: mpsc::Receiver<Leader>,
     pub peers: Peers,
-    pub to_writer: Sender<Option<Wanted>>,
-    pub from_writer: mpsc::UnboundedReceiver<io::Result<Written>>,
+    pub to_writer: Sender<Option<DesiredFence>>,
+    pub from_writer: mpsc::UnboundedReceiver<io::Result<CommittedFence>>,
     pub to_plane: Sender<Event>,
-    pub from_plane: mpsc::UnboundedReceiver<Standing>,
+    pub from_plane: mpsc::UnboundedReceiver<DataPlaneStatus>,
     /// Receives the duration of the restart lease.
     pub stop: oneshot::Receiver<Duration>,
     pub permits: Permits,
@@ -45,7 +45,8 @@ impl Runtime {
         let (mut leader, mut next_probe) = (None::<Leader>, Instant::now());
         let exited = |thread: &str| io::Error::other(format!("the {thread} thread has exited"));
         loop {
-            let order = async { if let Some(leader) = &mut leader { leader.order().await } else { pending().await } };
+            let order =
+                async { if let Some(leader) = &mut leader { leader.receive_order().await } else { pending().await } };
             let input = tokio::select! {
                 biased;
                 result = self.from_writer.recv() => Input::Committed(result.ok_or_else(|| exited("fence writer"))?),
@@ -58,7 +59,7 @@ impl Runtime {
                     Input::Stop(last_lease.ok().filter(|_| may_keep_ips).unwrap_or_default())
                 }
                 () = sleep_until(session.next_timer().into()) => {
-                    self.peers.attach();
+                    self.peers.bind_to_tunnel();
                     Input::Timer
                 }
                 order = order => match order {
@@ -69,14 +70,14 @@ impl Runtime {
                     }
                 },
                 () = sleep_until(next_probe.into()) => {
-                    self.peers.attach();
-                    next_probe = Instant::now() + self.peers.probe_period();
+                    self.peers.bind_to_tunnel();
+                    next_probe = Instant::now() + self.peers.probe_interval();
                     Input::Probe
                 }
                 message = self.peers.receive() => Input::Peer(message),
             };
             let outputs = session.handle_input(input, Instant::now());
-            self.permits.follow(session.fence());
+            self.permits.update_from_fence(session.fence());
             if outputs.into_iter().try_for_each(|it| self.execute_output(it, &mut leader)).is_break() {
                 return Ok(());
             }
@@ -91,11 +92,11 @@ impl Runtime {
             Output::Heartbeat(mut report) => {
                 report.lacks_rules |=
                     self.state.readings().updating_since.is_some_and(|it| it.elapsed() > UPDATE_TIMEOUT);
-                self.state.readings().trouble = Some(report.trouble.clone()).filter(|why| !why.is_empty());
+                self.state.readings().error = Some(report.trouble.clone()).filter(|why| !why.is_empty());
                 if let Some(leader) = leader {
-                    leader.send(*report);
+                    leader.send_report(*report);
                 }
-                self.failpoints.reach("sent");
+                self.failpoints.stop_if_set("sent");
             }
             Output::StreamTimedOut => self.drop_stream(leader, "the leader is not responding".to_owned()),
             Output::Peer(node, message) => self.peers.send(&node, &message),
@@ -115,8 +116,8 @@ impl Runtime {
                 );
                 self.state.lapses.inc();
             }
-            Output::Exit { has_farewell } => {
-                if !has_farewell {
+            Output::Exit { has_shutdown_ack } => {
+                if !has_shutdown_ack {
                     warn!("no response from a leader; this Node's Egress IPs will expire with the lease");
                 }
                 return ControlFlow::Break(());

@@ -40,7 +40,7 @@ pub(super) struct Readings {
     /// The error of the last attempt to open a session.
     pub refusal: Option<String>,
     /// The reason why this Node cannot host egress IPs.
-    pub trouble: Option<String>,
+    pub error: Option<String>,
     /// The Egress and the traffic counters of each hosted address.
     pub sent: BTreeMap<IpAddr, (String, Count)>,
     pub dropped: BTreeMap<&'static str, u64>,
@@ -80,13 +80,13 @@ impl State {
         self.readings.lock()
     }
 
-    pub(super) fn time<T>(&self, step: &'static str, work: impl FnOnce() -> T) -> T {
+    pub(super) fn time_step<T>(&self, step: &'static str, work: impl FnOnce() -> T) -> T {
         let (began, result) = (Instant::now(), work());
         self.steps.get_or_create(&[("step", step)]).observe(began.elapsed().as_secs_f64());
         result
     }
 
-    pub(super) fn repaired(&self, what: &'static str) {
+    pub(super) fn record_repair(&self, what: &'static str) {
         warn!(what, "restored kernel state that another program had changed");
         self.repairs.get_or_create(&[("what", what)]).inc();
     }
@@ -95,7 +95,7 @@ impl State {
         self.connections.get_or_create(&[("step", step)]).inc_by(count);
     }
 
-    pub fn trouble(&self) -> Option<String> {
+    pub fn not_ready_reason(&self) -> Option<String> {
         let has_pods = self.pods.borrow().is_some();
         let readings = self.readings();
         let unleased = readings.lease_end.max(readings.idle_until).is_none_or(|end| end <= Instant::now()).then(|| {
@@ -105,12 +105,12 @@ impl State {
             )
         });
         let unnamed = (!has_pods).then(|| "the leader has not sent this Node's Pod IPs yet".to_owned());
-        readings.trouble.clone().or(unleased).or(unnamed)
+        readings.error.clone().or(unleased).or(unnamed)
     }
 
     /// Waits until the tables contain a Pod. `had_them` means that an earlier sandbox of the Pod had the same
     /// addresses.
-    pub async fn knows(&self, uid: &str, addresses: &[IpAddr], had_them: bool) {
+    pub async fn wait_for_pod(&self, uid: &str, addresses: &[IpAddr], had_them: bool) {
         let is_inherited = had_them && self.readings().has_inherited;
         let knows =
             |pods: &HashMap<_, String>| addresses.iter().all(|it| pods.get(it).is_some_and(|known| known == uid));
@@ -118,7 +118,7 @@ impl State {
         drop(self.pods.subscribe().wait_for(|pods| pods.as_ref().map_or_else(without_leader, knows)).await);
     }
 
-    pub fn register(&self, registry: &mut Registry) {
+    pub fn register_metrics(&self, registry: &mut Registry) {
         let readings = self.readings();
         let left = readings.lease_end.map_or(0.0, |end| end.saturating_duration_since(Instant::now()).as_secs_f64());
         registry.register_with_unit("lease_left", "Time until the lease expires", Unit::Seconds, ConstGauge::new(left));

@@ -19,11 +19,11 @@ use super::state::State;
 use crate::controller::{Controller, Replicas};
 
 /// The minimum delay after a replica has refused a stream.
-const REFUSED: Duration = Duration::from_secs(1);
+const REFUSAL_BACKOFF: Duration = Duration::from_secs(1);
 /// The maximum backoff of an agent that has no lease to keep.
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
 /// A stream has no other replica to try, so it waits for its TLS handshake as long as the replica does.
-const HANDSHAKE: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The most reports that wait to be sent.
 const UNSENT_MAX: usize = 64;
 
@@ -49,13 +49,13 @@ pub struct Leader {
 }
 
 impl Leader {
-    /// After a failure, nothing more is sent, and [`Leader::order`] fails.
-    pub fn send(&mut self, report: NodeReport) {
+    /// After a failure, nothing more is sent, and [`Leader::receive_order`] fails.
+    pub fn send_report(&mut self, report: NodeReport) {
         let request = SessionRequest { request: Some(Request::Report(report)) };
         self.is_broken = self.is_broken || self.requests.try_send(request).is_err();
     }
 
-    pub async fn order(&mut self) -> Result<NodeOrder, StreamError> {
+    pub async fn receive_order(&mut self) -> Result<NodeOrder, StreamError> {
         if self.is_broken {
             return Err(StreamError::Send);
         }
@@ -73,20 +73,25 @@ pub fn open_streams(controller: &Arc<Controller>, state: &Arc<State>) -> mpsc::R
     let (welcomed, leaders) = mpsc::channel(1);
     for endpoint in &controller.replicas.endpoints {
         let replica = Replicas { endpoints: vec![endpoint.clone()], ..controller.replicas.clone() };
-        tokio::spawn(keep_open(replica, controller.clone(), welcomed.clone(), state.clone()));
+        tokio::spawn(maintain_stream(replica, controller.clone(), welcomed.clone(), state.clone()));
     }
     leaders
 }
 
-async fn keep_open(replica: Replicas, controller: Arc<Controller>, leaders: mpsc::Sender<Leader>, state: Arc<State>) {
+async fn maintain_stream(
+    replica: Replicas,
+    controller: Arc<Controller>,
+    leaders: mpsc::Sender<Leader>,
+    state: Arc<State>,
+) {
     let mut failing_since = None;
     loop {
         let (in_use, dropped) = oneshot::channel();
         let (mut pause, began) = (Duration::ZERO, Instant::now());
-        match open(&replica, &controller, in_use).await {
+        match open_stream(&replica, &controller, in_use).await {
             Ok(leader) => drop((leaders.send(leader).await.is_ok(), dropped.await)),
             Err(status) if matches!(status.code(), Code::Unavailable | Code::Unknown | Code::Cancelled) => {}
-            Err(status) => (state.readings().refusal, pause) = (Some(status.message().to_owned()), REFUSED),
+            Err(status) => (state.readings().refusal, pause) = (Some(status.message().to_owned()), REFUSAL_BACKOFF),
         }
         // A stream that has waited long for a follower to lead was no failure.
         failing_since = failing_since.filter(|_| began.elapsed() < BACKOFF_MAX).or(Some(Instant::now()));
@@ -105,10 +110,14 @@ fn backoff(failing_for: Duration) -> Duration {
     ExponentialBackoff { min: Duration::ZERO, max: BACKOFF_MAX, jitter: 0.5 }.clamp_and_jitter(failing_for / 2)
 }
 
-async fn open(replica: &Replicas, controller: &Controller, in_use: oneshot::Sender<()>) -> Result<Leader, Status> {
+async fn open_stream(
+    replica: &Replicas,
+    controller: &Controller,
+    in_use: oneshot::Sender<()>,
+) -> Result<Leader, Status> {
     let (requests, unsent) = mpsc::channel(UNSENT_MAX);
     drop(requests.try_send(SessionRequest { request: Some(Request::Hello(controller.agent.clone())) }));
-    let client = replica.client(replica.token()?, HANDSHAKE)?;
+    let client = replica.build_client(replica.read_token()?, HANDSHAKE_TIMEOUT)?;
     let mut responses = client.session(ReceiverStream::new(unsent)).await?;
     let lent = controller.client().borrow_connection(&client);
     let Some(Response::Welcome(welcome)) = responses.message().await?.and_then(|it| it.response) else {

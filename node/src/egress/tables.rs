@@ -3,46 +3,51 @@
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 
-use super::checks::sysctl;
+use super::checks::read_sysctl;
 use super::fence;
 use super::plan::Plan;
-use super::ruleset::{self, BRIDGE, Claimed, INET, TUNNEL};
+use super::ruleset::{self, BRIDGE, INET, SelectedTraffic, TUNNEL};
 use super::state::State;
 use crate::netlink::conntrack;
-use crate::netlink::nft::{self, Present, Transaction};
+use crate::netlink::nft::{self, KernelTable, Transaction};
 use crate::netlink::socket::Netlink;
 
 /// The kernel loads these on demand, unless they are built in.
 const MODULES: &str = "nf_tables nft_ct nft_nat nft_chain_nat nft_fib_inet nft_reject_inet nft_limit nft_meta_bridge";
 
 /// The data plane's part of the fence.
-pub fn fence_checks(netlink: &Netlink) -> io::Result<Present> {
-    Ok(Present::read(netlink, fence::TABLE)?.only(|name| !fence::is_of_grants(name)))
+pub fn read_fence_checks(netlink: &Netlink) -> io::Result<KernelTable> {
+    Ok(KernelTable::read(netlink, fence::TABLE)?.filter_by_name(|name| !fence::is_in_grant_table(name)))
 }
 
 /// Commits the differences, if any. Returns whether the table that steers Pods was missing.
-pub fn write(netlink: &Netlink, plan: &Plan, mtu: Option<u32>, deselected: &Claimed) -> io::Result<bool> {
+pub fn write_tables(
+    netlink: &Netlink,
+    plan: &Plan,
+    mtu: Option<u32>,
+    deselected: &SelectedTraffic,
+) -> io::Result<bool> {
     let mut transaction = Transaction::begin();
-    let checks = fence_checks(netlink)?;
+    let checks = read_fence_checks(netlink)?;
     if checks.is_empty() {
-        transaction.declare(&fence::closed());
+        transaction.ensure_table(&fence::build_closed_table());
     }
-    transaction.update(&plan.fence_checks(), &checks);
-    fence::arp::update(&mut transaction, netlink, &plan.fenced(), &plan.uplinks)?;
-    let inet = Present::read(netlink, INET)?;
-    let known: BTreeSet<_> = inet.addresses("pods").map(|(pod, _)| pod).collect();
+    transaction.reconcile_table(&plan.build_fence_checks(), &checks);
+    fence::arp::update_table(&mut transaction, netlink, &plan.fenced_networks(), &plan.uplinks)?;
+    let inet = KernelTable::read(netlink, INET)?;
+    let known: BTreeSet<_> = inet.set_elements("pods").map(|(pod, _)| pod).collect();
     let new_pods = || plan.local_pods().map(|(pod, _)| pod).filter(|pod| !known.contains(pod));
     let was_missing = inet.is_empty();
     for (id, table, present) in [
-        (INET, Some(plan.inet(mtu)), inet),
-        (TUNNEL, mtu.map(|_| plan.tunnel()), Present::read(netlink, TUNNEL)?),
-        (BRIDGE, plan.bridge(deselected), Present::read(netlink, BRIDGE)?),
+        (INET, Some(plan.build_inet_table(mtu)), inet),
+        (TUNNEL, mtu.map(|_| plan.build_tunnel_table()), KernelTable::read(netlink, TUNNEL)?),
+        (BRIDGE, plan.build_bridge_table(deselected), KernelTable::read(netlink, BRIDGE)?),
     ] {
         match table {
             Some(table) => {
-                transaction.update(&table, &present);
+                transaction.reconcile_table(&table, &present);
                 if id != TUNNEL {
-                    transaction.withdraw(&ruleset::seen(id, new_pods()));
+                    transaction.ensure_elements_absent(&ruleset::build_seen_set(id, new_pods()));
                 }
             }
             None if present.is_empty() => {}
@@ -60,23 +65,23 @@ pub fn write(netlink: &Netlink, plan: &Plan, mtu: Option<u32>, deselected: &Clai
 /// Creates [`ruleset::build_nat_hook_table`]'s table, which exists for as long as this socket is open.
 pub fn pin_nat_hooks(netlink: &Netlink) -> io::Result<()> {
     let mut transaction = Transaction::begin();
-    transaction.create_owned(&ruleset::nat_hooks());
+    transaction.create_owned_table(&ruleset::build_nat_hook_table());
     transaction.commit(netlink)
 }
 
-pub fn count(netlink: &Netlink, plan: &Plan, state: &State) -> io::Result<()> {
-    let (inet, bridge) = (nft::counters(netlink, INET)?, nft::counters(netlink, BRIDGE)?);
-    let snat_failures = conntrack::insert_failures(netlink)?;
+pub fn read_counters(netlink: &Netlink, plan: &Plan, state: &State) -> io::Result<()> {
+    let (inet, bridge) = (nft::read_counters(netlink, INET)?, nft::read_counters(netlink, BRIDGE)?);
+    let snat_failures = conntrack::read_insert_failures(netlink)?;
     let sent = plan.orders.assignments.iter().filter_map(|(address, assignment)| {
-        Some((*address, (assignment.egress.clone(), *inet.get(&ruleset::chain_of(*address))?.first()?)))
+        Some((*address, (assignment.egress.clone(), *inet.get(&ruleset::exit_chain_name(*address))?.first()?)))
     });
     let sum = |chain, tables| {
         [&inet, &bridge].iter().take(tables).filter_map(|it| it.get(chain)?.first()).map(|it| it.packets).sum()
     };
     // With br_netfilter, a packet that passes the bridge table also passes the inet table.
-    let passing_tables = if sysctl("bridge/bridge-nf-call-iptables") == Some(1) { 1 } else { 2 };
+    let passing_tables = if read_sysctl("bridge/bridge-nf-call-iptables") == Some(1) { 1 } else { 2 };
     let mut readings = state.readings();
-    readings.dropped = ruleset::DROPS.map(|reason| (reason, sum(reason, 2))).into();
+    readings.dropped = ruleset::DROP_CHAINS.map(|reason| (reason, sum(reason, 2))).into();
     readings.unknown = sum(ruleset::PASSED, passing_tables);
     (readings.sent, readings.snat_failures) = (sent.collect(), snat_failures);
     Ok(())

@@ -37,12 +37,12 @@ pub async fn run(
 ) -> io::Result<()> {
     let fence = Fence::open()?;
     let ((to_writer, transactions), (results, from_writer)) = (std::sync::mpsc::channel(), mpsc::unbounded_channel());
-    let writer = Writer { netlink: Netlink::netfilter()?, state: state.clone(), results };
+    let writer = Writer { netlink: Netlink::open_netfilter()?, state: state.clone(), results };
     thread::Builder::new().name("fence".to_owned()).spawn(move || writer.run(&transactions))?;
     let witness = Witness::open(controller.agent.node.clone(), run_dir.join("witnesses"), fence.is_inherited())?;
     let ((to_plane, events), (to_session, from_plane)) = (std::sync::mpsc::channel(), mpsc::unbounded_channel());
-    let (heard, changed, check_fence) = (to_plane.clone(), to_plane.clone(), to_writer.clone());
-    neighbours::listen(&move |address, mac| heard.send(Event::Heard(address, mac)).is_ok())?;
+    let (on_claim, changed, check_fence) = (to_plane.clone(), to_plane.clone(), to_writer.clone());
+    neighbours::listen(&move |address, mac| on_claim.send(Event::AddressClaimed(address, mac)).is_ok())?;
     monitor::listen(&move || {
         drop(check_fence.send(None));
         changed.send(Event::KernelChanged).is_ok()
@@ -50,7 +50,7 @@ pub async fn run(
     let peers_changed = to_plane.clone();
     let (advertiser, permits, advertising) =
         Advertiser::start(&options, &run_dir, &fence, move || drop(peers_changed.send(Event::KernelChanged)))?;
-    let claims = Claims::inherit(fence.carried(), &Network::read(&Netlink::route()?)?, &options, advertiser);
+    let claims = Claims::inherit(fence.allowed_ips(), &Network::read(&Netlink::open_route()?)?, &options, advertiser);
     let failpoints = Failpoints(Some(run_dir));
     let plane = DataPlane::open(
         controller.agent.node.clone(),
@@ -65,10 +65,10 @@ pub async fn run(
     let measured = move |it| drop(measured.send(Event::Measured(Box::new(it))));
     let monitor = spawn_monitor(controller.agent.node.clone(), state.clone(), measured)?;
     let plane = thread::Builder::new().name("data-plane".to_owned()).spawn(move || plane.run(&events, &monitor))?;
-    let ((tell_stop, told_stop), (tell_end, mut ended)) = (oneshot::channel(), oneshot::channel());
+    let ((stop_sender, stop_receiver), (end_sender, mut ended)) = (oneshot::channel(), oneshot::channel());
     let stop_plane = to_plane.clone();
     let session = async move {
-        let (leaders, peers, stop) = (open_streams(&controller, &state), Peers::open()?, told_stop);
+        let (leaders, peers, stop) = (open_streams(&controller, &state), Peers::open()?, stop_receiver);
         let session = Session::new(options, fence, witness, failpoints.clone(), rand::random(), Instant::now());
         let runtime =
             Runtime { leaders, peers, to_writer, from_writer, to_plane, from_plane, stop, permits, state, failpoints };
@@ -77,13 +77,13 @@ pub async fn run(
     thread::Builder::new().name("session".to_owned()).spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let result = runtime.and_then(|runtime| runtime.block_on(session));
-        drop((stop_plane.send(Event::Stop), plane.join(), advertising.join(), tell_end.send(result)));
+        drop((stop_plane.send(Event::Stop), plane.join(), advertising.join(), end_sender.send(result)));
     })?;
     let ended = tokio::select! {
         ended = &mut ended => ended,
         last_lease = stop => {
             // If the session has ended already, `ended` says why.
-            tell_stop.send(last_lease).ok();
+            stop_sender.send(last_lease).ok();
             ended.await
         }
     };

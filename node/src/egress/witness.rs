@@ -17,7 +17,7 @@ use ring::hmac;
 use crate::files;
 
 /// After an outage a witness keeps vouching for this long, because other agents may find the leader later.
-const GRACE: Duration = Duration::from_secs(5);
+const OUTAGE_GRACE: Duration = Duration::from_secs(5);
 
 /// One request to all witnesses.
 struct Ballot {
@@ -39,7 +39,7 @@ pub struct Witness {
     /// When it last vouched for each Node.
     vouched: HashMap<String, Instant>,
     /// The start and end of the current period of uninterrupted grants from a leader.
-    led: Option<(Instant, Instant)>,
+    leader_span: Option<(Instant, Instant)>,
     /// Whether the last grant had `is_leader_busy`. The leader then accepts no stream, which is an outage to other
     /// Nodes.
     is_leader_busy: bool,
@@ -55,7 +55,7 @@ impl Witness {
             ballot: None,
             vouches: 0,
             vouched: HashMap::new(),
-            led: None,
+            leader_span: None,
             is_leader_busy: false,
         }
     }
@@ -64,10 +64,14 @@ impl Witness {
     /// longer counts on this witness.
     pub fn open(node: String, file: PathBuf, is_stale: bool) -> io::Result<Witness> {
         if is_stale {
-            files::remove(&file)?;
+            files::remove_if_exists(&file)?;
         }
         let config = fs::read(&file).ok().and_then(|bytes| WitnessConfig::decode(&*bytes).ok()).unwrap_or_default();
-        Ok(Witness::new(node, config, Box::new(move |it| files::put(&file, &it.encode_to_vec(), 0o600).map(drop))))
+        Ok(Witness::new(
+            node,
+            config,
+            Box::new(move |it| files::write_atomically(&file, &it.encode_to_vec(), 0o600).map(drop)),
+        ))
     }
 
     pub fn configure(&mut self, config: WitnessConfig) -> io::Result<()> {
@@ -95,56 +99,56 @@ impl Witness {
     }
 
     /// The longest lease that the witnesses vouch for.
-    pub fn lease(&self) -> Option<Duration> {
+    pub fn max_lease(&self) -> Option<Duration> {
         self.sets().last().map(|set| Duration::from_millis(set.lease_ms))
     }
 
     /// Records a grant of this duration. The leader counts as unreachable after a third of it.
-    pub fn note_grant(&mut self, lease: Duration, is_leader_busy: bool, now: Instant) {
-        let since = self.led.filter(|_| self.has_leader(now)).map_or(now, |(since, _)| since);
-        (self.led, self.is_leader_busy) = (Some((since, now + lease / 3)), is_leader_busy);
+    pub fn record_grant(&mut self, lease: Duration, is_leader_busy: bool, now: Instant) {
+        let since = self.leader_span.filter(|_| self.has_leader(now)).map_or(now, |(since, _)| since);
+        (self.leader_span, self.is_leader_busy) = (Some((since, now + lease / 3)), is_leader_busy);
     }
 
     pub fn has_leader(&self, now: Instant) -> bool {
-        self.led.is_some_and(|(_, until)| now < until)
+        self.leader_span.is_some_and(|(_, until)| now < until)
     }
 
     /// Returns a request to each witness, for a lease that is already armed.
-    pub fn ask(&mut self, lease: u32, length: Duration, nonce: u64) -> Vec<(String, PeerMessage)> {
-        self.ballot = (Some(length) <= self.lease()).then(|| Ballot { nonce, lease, vouched: BTreeSet::new() });
+    pub fn request_vouches(&mut self, lease: u32, length: Duration, nonce: u64) -> Vec<(String, PeerMessage)> {
+        self.ballot = (Some(length) <= self.max_lease()).then(|| Ballot { nonce, lease, vouched: BTreeSet::new() });
         let keys = self.config.keys.iter().filter(|_| self.ballot.is_some());
-        keys.map(|(witness, key)| (witness.clone(), self.signed(Kind::Ask, nonce, key))).collect()
+        keys.map(|(witness, key)| (witness.clone(), self.sign_message(Kind::Ask, nonce, key))).collect()
     }
 
     /// Returns the vouch, or `None` if this agent refuses.
-    pub fn vouch(&mut self, request: &PeerMessage, now: Instant) -> Option<PeerMessage> {
+    pub fn handle_vouch_request(&mut self, request: &PeerMessage, now: Instant) -> Option<PeerMessage> {
         let key = derive_key(Some(&self.config.own_key).filter(|key| !key.is_empty())?, &request.node);
-        let lease = self.lease()?;
-        let goes_on = self.led.is_some_and(|(since, _)| now < since + GRACE)
+        let lease = self.max_lease()?;
+        let goes_on = self.leader_span.is_some_and(|(since, _)| now < since + OUTAGE_GRACE)
             && self.vouched.get(&request.node).is_some_and(|at| now < *at + lease);
-        if !is_signed(request, &key) || (self.has_leader(now) && !self.is_leader_busy && !goes_on) {
+        if !has_valid_signature(request, &key) || (self.has_leader(now) && !self.is_leader_busy && !goes_on) {
             return None;
         }
         self.vouches += 1;
         self.vouched.insert(request.node.clone(), now);
-        Some(self.signed(Kind::Vouch, request.nonce, &key))
+        Some(self.sign_message(Kind::Vouch, request.nonce, &key))
     }
 
     /// Returns the key of the lease once a majority has vouched for it.
-    pub fn count(&mut self, answer: &PeerMessage) -> Option<u32> {
+    pub fn handle_vouch(&mut self, answer: &PeerMessage) -> Option<u32> {
         let key = self.config.keys.get(&answer.node)?;
-        let ballot = self.ballot.as_mut().filter(|it| it.nonce == answer.nonce && is_signed(answer, key))?;
+        let ballot = self.ballot.as_mut().filter(|it| it.nonce == answer.nonce && has_valid_signature(answer, key))?;
         ballot.vouched.insert(answer.node.clone());
         self.ballot.take_if(|it| it.vouched.len() > self.config.keys.len() / 2).map(|it| it.lease)
     }
 
-    fn signed(&self, kind: Kind, nonce: u64, key: &[u8]) -> PeerMessage {
+    fn sign_message(&self, kind: Kind, nonce: u64, key: &[u8]) -> PeerMessage {
         let mac = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), &signed_bytes(kind.into(), nonce));
         PeerMessage { kind: kind.into(), node: self.node.clone(), nonce, mac: mac.as_ref().to_vec() }
     }
 }
 
-fn is_signed(message: &PeerMessage, key: &[u8]) -> bool {
+fn has_valid_signature(message: &PeerMessage, key: &[u8]) -> bool {
     let key = hmac::Key::new(hmac::HMAC_SHA256, key);
     hmac::verify(&key, &signed_bytes(message.kind, message.nonce), &message.mac).is_ok()
 }
@@ -165,18 +169,18 @@ fn a_lease_is_renewed_only_by_a_majority_of_leaderless_witnesses_that_have_the_k
         agent
     };
     let (mut holder, mut a, mut b, mut c) = (open("holder", 1), open("a", 1), open("b", 1), open("c", 2));
-    let earlier: HashMap<_, _> = holder.ask(6, lease, 1).into_iter().collect();
-    let asks: HashMap<_, _> = holder.ask(7, lease, 2).into_iter().collect();
+    let earlier: HashMap<_, _> = holder.request_vouches(6, lease, 1).into_iter().collect();
+    let asks: HashMap<_, _> = holder.request_vouches(7, lease, 2).into_iter().collect();
     assert_eq!(open("c", 1).generation(), 2, "a successor does not return to an earlier set");
-    assert_eq!(c.vouch(&asks["c"], now), None, "it has left the set");
-    assert_eq!(a.vouch(&asks["b"], now), None, "it is signed for another witness");
-    b.note_grant(lease, false, now);
-    assert_eq!(b.vouch(&asks["b"], now), None, "it has a leader");
+    assert_eq!(c.handle_vouch_request(&asks["c"], now), None, "it has left the set");
+    assert_eq!(a.handle_vouch_request(&asks["b"], now), None, "it is signed for another witness");
+    b.record_grant(lease, false, now);
+    assert_eq!(b.handle_vouch_request(&asks["b"], now), None, "it has a leader");
 
-    let vouch = a.vouch(&asks["a"], now).expect("it has no leader");
+    let vouch = a.handle_vouch_request(&asks["a"], now).expect("it has no leader");
     let forged = PeerMessage { node: "b".to_owned(), ..vouch.clone() };
-    let stale = b.vouch(&earlier["b"], now + lease).expect("its leader is gone");
-    assert_eq!([&vouch, &vouch, &forged, &stale].map(|it| holder.count(it)), [None; 4]);
-    assert_eq!(b.vouch(&asks["b"], now + lease).and_then(|it| holder.count(&it)), Some(7));
-    assert_eq!((a.vouches(), b.vouches(), holder.ask(8, lease * 2, 3).len()), (1, 2, 0));
+    let stale = b.handle_vouch_request(&earlier["b"], now + lease).expect("its leader is gone");
+    assert_eq!([&vouch, &vouch, &forged, &stale].map(|it| holder.handle_vouch(it)), [None; 4]);
+    assert_eq!(b.handle_vouch_request(&asks["b"], now + lease).and_then(|it| holder.handle_vouch(&it)), Some(7));
+    assert_eq!((a.vouches(), b.vouches(), holder.request_vouches(8, lease * 2, 3).len()), (1, 2, 0));
 }

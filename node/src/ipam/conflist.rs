@@ -57,7 +57,7 @@ impl Conflist {
         for (index, plugin) in plugins.iter().enumerate() {
             check_plugin(&format!("plugins[{index}]"), plugin)?;
         }
-        Ok(Conflist { versions: versions(&list)?, content, json: list, plugins })
+        Ok(Conflist { versions: parse_versions(&list)?, content, json: list, plugins })
     }
 
     /// The file with further plugins at its end. One of a type that it has already is left out.
@@ -85,7 +85,7 @@ impl Conflist {
     }
 }
 
-fn versions(list: &Value) -> Result<Vec<(&'static str, String)>, ConflistError> {
+fn parse_versions(list: &Value) -> Result<Vec<(&'static str, String)>, ConflistError> {
     let version = list["cniVersion"].as_str().unwrap_or_default();
     require(VERSIONS.contains(&version), "cniVersion", &list["cniVersion"], &VERSIONS.join(", "))?;
     let mut versions = vec![("cniVersion", version.to_owned())];

@@ -9,11 +9,11 @@ use holdfast_cni::Ipam;
 use serde_json::Value;
 
 use super::conflist::Conflist;
-use crate::files::{self, at};
+use crate::files::{self, with_path};
 
 pub(super) const PLUGINS: [&str; 2] = [Ipam::TYPE, "holdfast-announce"];
 /// Distinguishes the network configurations that the agent installed from all others.
-pub(super) const OURS: &str = ".holdfast.conflist";
+pub(super) const CONFLIST_SUFFIX: &str = ".holdfast.conflist";
 
 /// The agent's action on the Node's CNI plugins and network configurations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,42 +59,42 @@ pub struct Installation {
 }
 
 impl Installation {
-    pub(crate) fn put_plugins(&self) -> io::Result<()> {
+    pub(crate) fn install_plugins(&self) -> io::Result<()> {
         PLUGINS.iter().try_for_each(|name| {
             let from = self.plugins.join(name);
-            files::put(&self.bin_dir.join(name), &fs::read(&from).map_err(at(&from))?, 0o755)
+            files::write_atomically(&self.bin_dir.join(name), &fs::read(&from).map_err(with_path(&from))?, 0o755)
         })
     }
 
     pub(crate) fn remove_plugins(&self) -> io::Result<()> {
-        PLUGINS.iter().try_for_each(|name| files::remove(&self.bin_dir.join(name)))
+        PLUGINS.iter().try_for_each(|name| files::remove_if_exists(&self.bin_dir.join(name)))
     }
 
-    pub(super) fn checks(&self, check: Check) -> bool {
+    pub(super) fn is_check_enabled(&self, check: Check) -> bool {
         !self.ignored_checks.contains(&check)
     }
 
     /// The installed path of the network `NAME.conflist`.
-    pub(super) fn path_of(&self, name: &str) -> PathBuf {
-        self.conf_dir.join(format!("{name}{OURS}"))
+    pub(super) fn network_path(&self, name: &str) -> PathBuf {
+        self.conf_dir.join(format!("{name}{CONFLIST_SUFFIX}"))
     }
 
     /// The networks by their names without `.conflist`. It is an error if a runtime could not load one of them.
-    pub(super) fn wanted_networks(&self) -> io::Result<BTreeMap<String, Conflist>> {
+    pub(super) fn read_desired_networks(&self) -> io::Result<BTreeMap<String, Conflist>> {
         let Some(folder) = &self.networks else { return Ok(BTreeMap::new()) };
         let read = |file: &Path| Conflist::parse(fs::read(file)?).map_err(io::Error::other);
-        let named = |(name, file): (String, PathBuf)| Ok((name, read(&file).map_err(at(&file))?));
-        ending_in(folder, ".conflist")?.into_iter().map(named).collect()
+        let named = |(name, file): (String, PathBuf)| Ok((name, read(&file).map_err(with_path(&file))?));
+        list_files_with_suffix(folder, ".conflist")?.into_iter().map(named).collect()
     }
 
     /// The copy of a network as the agent last installed it, which distinguishes its plugins from chained ones.
-    fn source_of(&self, name: &str) -> PathBuf {
+    fn source_copy_path(&self, name: &str) -> PathBuf {
         self.conf_dir.join(format!(".{name}.holdfast-source"))
     }
 
     /// An installed network without the plugins that other programs have chained into it, and those plugins.
     fn read_installed(&self, name: &str) -> (Value, Vec<Value>) {
-        let (mut installed, source) = (read_json(&self.path_of(name)), read_json(&self.source_of(name)));
+        let (mut installed, source) = (read_json(&self.network_path(name)), read_json(&self.source_copy_path(name)));
         let Some((plugins, own)) =
             installed.get_mut("plugins").and_then(Value::as_array_mut).zip(source["plugins"].as_array())
         else {
@@ -110,18 +110,21 @@ impl Installation {
     }
 
     /// Reconciles the agent's networks with `wanted`, and preserves chained plugins, such as that of a service mesh.
-    pub(super) fn put_networks(&self, wanted: &BTreeMap<String, Conflist>) -> io::Result<()> {
-        fs::create_dir_all(&self.conf_dir).map_err(at(&self.conf_dir))?;
+    pub(super) fn install_networks(&self, wanted: &BTreeMap<String, Conflist>) -> io::Result<()> {
+        fs::create_dir_all(&self.conf_dir).map_err(with_path(&self.conf_dir))?;
         for (name, network) in wanted {
             let (installed, chained) = self.read_installed(name);
             if installed != network.json {
-                files::put(&self.path_of(name), &network.append_plugins(chained), 0o644)?;
+                files::write_atomically(&self.network_path(name), &network.append_plugins(chained), 0o644)?;
             }
-            files::put(&self.source_of(name), &network.content, 0o644)?;
+            files::write_atomically(&self.source_copy_path(name), &network.content, 0o644)?;
         }
-        for (name, file) in ending_in(&self.conf_dir, OURS)?.iter().filter(|(name, _)| !wanted.contains_key(name)) {
-            files::remove(&self.source_of(name))?;
-            files::remove(file)?;
+        for (name, file) in list_files_with_suffix(&self.conf_dir, CONFLIST_SUFFIX)?
+            .iter()
+            .filter(|(name, _)| !wanted.contains_key(name))
+        {
+            files::remove_if_exists(&self.source_copy_path(name))?;
+            files::remove_if_exists(file)?;
         }
         Ok(())
     }
@@ -129,7 +132,7 @@ impl Installation {
     /// Another program's network that names one of these plugins or files.
     pub(super) fn find_dependent_network(&self, names: &[&str]) -> Option<PathBuf> {
         let names_ours = |text: String| names.iter().any(|name| text.contains(&format!("{name}\"")));
-        let mut foreign = foreign_networks(&self.conf_dir).into_iter().map(|(_, path)| path);
+        let mut foreign = list_foreign_networks(&self.conf_dir).into_iter().map(|(_, path)| path);
         foreign.find(|path| fs::read_to_string(path).is_ok_and(names_ours))
     }
 }
@@ -140,16 +143,16 @@ pub(super) fn read_json(path: &Path) -> Value {
 }
 
 /// The files that a runtime loads and that the agent has not installed, in the runtime's order.
-pub(super) fn foreign_networks(conf_dir: &Path) -> Vec<(String, PathBuf)> {
-    let mut files = ending_in(conf_dir, "").unwrap_or_default();
+pub(super) fn list_foreign_networks(conf_dir: &Path) -> Vec<(String, PathBuf)> {
+    let mut files = list_files_with_suffix(conf_dir, "").unwrap_or_default();
     let is_network = |name: &str| matches!(name.rsplit_once('.'), Some((_, "conf" | "conflist" | "json")));
-    files.retain(|(name, path)| is_network(name) && !name.ends_with(OURS) && !path.is_dir());
+    files.retain(|(name, path)| is_network(name) && !name.ends_with(CONFLIST_SUFFIX) && !path.is_dir());
     files.sort();
     files
 }
 
 /// Returns each file with its name without the suffix.
-pub(super) fn ending_in(folder: &Path, end: &str) -> io::Result<Vec<(String, PathBuf)>> {
+pub(super) fn list_files_with_suffix(folder: &Path, end: &str) -> io::Result<Vec<(String, PathBuf)>> {
     let named = |entry: fs::DirEntry| Some((entry.file_name().to_str()?.strip_suffix(end)?.to_owned(), entry.path()));
-    fs::read_dir(folder).map_err(at(folder))?.filter_map(|entry| entry.map(named).transpose()).collect()
+    fs::read_dir(folder).map_err(with_path(folder))?.filter_map(|entry| entry.map(named).transpose()).collect()
 }

@@ -14,7 +14,7 @@ use std::time::SystemTime;
 use holdfast_cni::{Add, Address, AttachmentId, Directory, Record, has_namespace};
 use parking_lot::Mutex;
 
-use crate::files::{self, at};
+use crate::files::{self, with_path};
 
 /// The records on the disk, and the calls in progress.
 pub struct Journal {
@@ -36,7 +36,7 @@ struct State {
 
 impl State {
     /// The existing attachments that are not yet reported to the controller.
-    fn untold<'a>(&'a self, ended: &'a BTreeSet<AttachmentId>) -> impl Iterator<Item = &'a Record> {
+    fn unreported_records<'a>(&'a self, ended: &'a BTreeSet<AttachmentId>) -> impl Iterator<Item = &'a Record> {
         let is_due = |id| !ended.contains(id) && !self.refused.contains(id);
         self.records.values().filter(move |record| !record.recorded && is_due(&record.add.id))
     }
@@ -51,7 +51,7 @@ pub struct Counts {
 
 /// An ADD in progress. Its attachment's release is not reported meanwhile, so a late response cannot bring back the
 /// record of a deleted attachment.
-pub struct Adding<'a> {
+pub struct PendingAdd<'a> {
     journal: &'a Journal,
     add: &'a Add,
     /// A namespace that the agent cannot see now must not count as gone later.
@@ -65,13 +65,13 @@ impl Journal {
             fs::create_dir_all(directory.spool())?;
             directory.records()
         };
-        let records = read().map_err(at(&directory.0))?.into_iter().map(|it| (it.add.id.clone(), it)).collect();
+        let records = read().map_err(with_path(&directory.0))?.into_iter().map(|it| (it.add.id.clone(), it)).collect();
         Ok(Journal { directory, boot, state: Mutex::new(State { records, ..State::default() }) })
     }
 
-    pub fn begin<'a>(&'a self, add: &'a Add) -> Adding<'a> {
+    pub fn begin_add<'a>(&'a self, add: &'a Add) -> PendingAdd<'a> {
         self.state.lock().adding.push(add.id.clone());
-        Adding { journal: self, add, sees_netns: has_namespace(&add.netns) == Some(true) }
+        PendingAdd { journal: self, add, sees_netns: has_namespace(&add.netns) == Some(true) }
     }
 
     pub fn counts(&self) -> Counts {
@@ -80,12 +80,12 @@ impl Journal {
         Counts { all: state.records.len(), recorded, refused: state.refused.len(), adding: state.adding.len() }
     }
 
-    pub fn recorded(&self) -> BTreeSet<AttachmentId> {
+    pub fn recorded_ids(&self) -> BTreeSet<AttachmentId> {
         self.state.lock().records.iter().filter(|(_, record)| record.recorded).map(|(id, _)| id.clone()).collect()
     }
 
     /// The listed attachments whose interface has since been added with other addresses, as in a restored ledger.
-    pub fn outdated(&self, listed: &[Record]) -> Vec<AttachmentId> {
+    pub fn find_outdated(&self, listed: &[Record]) -> Vec<AttachmentId> {
         let state = self.state.lock();
         let ips = |record: &Record| record.addresses.iter().map(|it| it.address.addr()).collect::<BTreeSet<_>>();
         let differs =
@@ -93,11 +93,11 @@ impl Journal {
         listed.iter().filter(differs).map(|it| it.add.id.clone()).collect()
     }
 
-    /// `expected` is [`Journal::recorded`] from before the list was requested.
+    /// `expected` is [`Journal::recorded_ids`] from before the list was requested.
     ///
     /// An attachment that only the ledger has is copied and not ended, because its sandbox may run although the journal
     /// was lost.
-    pub fn compare(&self, mut expected: BTreeSet<AttachmentId>, listed: Vec<Record>) -> io::Result<()> {
+    pub fn merge_ledger_list(&self, mut expected: BTreeSet<AttachmentId>, listed: Vec<Record>) -> io::Result<()> {
         let mut state = self.state.lock();
         state.refused.clear();
         for record in listed {
@@ -105,14 +105,14 @@ impl Journal {
             expected.remove(id);
             // The DEL of a spooled attachment may be on its way to the ledger.
             if !state.records.contains_key(id) && !self.directory.has_ended(id)? {
-                self.write(&mut state, record)?;
+                self.write_record(&mut state, record)?;
             }
         }
-        expected.iter().try_for_each(|id| self.mark(&mut state, id, false))
+        expected.iter().try_for_each(|id| self.set_recorded(&mut state, id, false))
     }
 
     /// Ends the attachments whose sandboxes are gone, and returns them.
-    pub fn end_vanished(&self) -> io::Result<Vec<AttachmentId>> {
+    pub fn end_vanished_sandboxes(&self) -> io::Result<Vec<AttachmentId>> {
         let ended = self.directory.ended()?;
         // An existing namespace overrides the boot ID, whose file may have been deleted.
         let is_gone = |record: &Record| !has_namespace(&record.add.netns).unwrap_or(record.boot == self.boot);
@@ -121,32 +121,32 @@ impl Journal {
         gone.map(|id| self.directory.end(&id).map(|()| id)).collect()
     }
 
-    pub fn untold(&self) -> io::Result<Vec<Record>> {
+    pub fn unreported_records(&self) -> io::Result<Vec<Record>> {
         let ended = self.directory.ended()?;
-        Ok(self.state.lock().untold(&ended).cloned().collect())
+        Ok(self.state.lock().unreported_records(&ended).cloned().collect())
     }
 
-    pub fn confirm(&self, id: &AttachmentId) -> io::Result<()> {
-        self.mark(&mut self.state.lock(), id, true)
+    pub fn mark_recorded(&self, id: &AttachmentId) -> io::Result<()> {
+        self.set_recorded(&mut self.state.lock(), id, true)
     }
 
     /// Marks an attachment as refused by the controller. It is reported again after the next list.
-    pub fn refuse(&self, id: &AttachmentId) {
+    pub fn mark_refused(&self, id: &AttachmentId) {
         self.state.lock().refused.insert(id.clone());
     }
 
     /// Removes the records of at most `limit` spooled attachments. Their release may then be reported.
-    pub fn give_up(&self, limit: usize) -> io::Result<Vec<AttachmentId>> {
+    pub fn remove_ended_records(&self, limit: usize) -> io::Result<Vec<AttachmentId>> {
         let ended = self.directory.ended()?;
         let mut state = self.state.lock();
-        let has_heir = |record: &Record| state.untold(&ended).any(|heir| heir.add.is_like(&record.add));
+        let has_heir = |record: &Record| state.unreported_records(&ended).any(|heir| heir.add.is_like(&record.add));
         let is_due = |id: &&AttachmentId| !state.adding.contains(id) && !state.records.get(id).is_some_and(has_heir);
         let due: Vec<AttachmentId> = ended.iter().filter(is_due).take(limit).cloned().collect();
         for id in &due {
             state.records.remove(id);
             state.refused.remove(id);
             state.unsynced.remove(id);
-            files::remove(&self.directory.journal().join(id.to_string()))?;
+            files::remove_if_exists(&self.directory.journal().join(id.to_string()))?;
         }
         drop(state);
         if !due.is_empty() {
@@ -156,9 +156,9 @@ impl Journal {
     }
 
     /// Call once the controller has recorded these releases.
-    pub fn forget(&self, ids: &[AttachmentId]) -> io::Result<()> {
-        ids.iter().try_for_each(|id| files::remove(&self.directory.conflicts().join(id.to_string())))?;
-        ids.iter().try_for_each(|id| files::remove(&self.directory.spool().join(id.to_string())))
+    pub fn remove_from_spool(&self, ids: &[AttachmentId]) -> io::Result<()> {
+        ids.iter().try_for_each(|id| files::remove_if_exists(&self.directory.conflicts().join(id.to_string())))?;
+        ids.iter().try_for_each(|id| files::remove_if_exists(&self.directory.spool().join(id.to_string())))
     }
 
     /// Makes new records durable, so that their Pods can restart after a power cut without the controller.
@@ -170,55 +170,64 @@ impl Journal {
         if unsynced.is_empty() { Ok(()) } else { File::open(folder)?.sync_all() }
     }
 
-    fn mark(&self, state: &mut State, id: &AttachmentId, recorded: bool) -> io::Result<()> {
+    fn set_recorded(&self, state: &mut State, id: &AttachmentId, recorded: bool) -> io::Result<()> {
         let Some(record) = state.records.get_mut(id) else { return Ok(()) };
         record.recorded = recorded;
         let record = record.clone();
-        self.write(state, record)
+        self.write_record(state, record)
     }
 
     /// No Pod waits for a sync here. Only a power cut loses the record, and that ends its sandbox too.
-    fn write(&self, state: &mut State, record: Record) -> io::Result<()> {
+    fn write_record(&self, state: &mut State, record: Record) -> io::Result<()> {
         let (new, file) = (self.directory.journal().join(".new"), record.add.id.to_string());
-        fs::write(&new, serde_json::to_vec(&record)?).map_err(at(&new))?;
-        fs::rename(&new, self.directory.journal().join(file)).map_err(at(&new))?;
+        fs::write(&new, serde_json::to_vec(&record)?).map_err(with_path(&new))?;
+        fs::rename(&new, self.directory.journal().join(file)).map_err(with_path(&new))?;
         state.unsynced.insert(record.add.id.clone());
         state.records.insert(record.add.id.clone(), record);
         Ok(())
     }
 }
 
-impl Adding<'_> {
-    pub fn request(&self) -> Add {
+impl PendingAdd<'_> {
+    pub fn build_request(&self) -> Add {
         Add { netns: if self.sees_netns { self.add.netns.clone() } else { String::new() }, ..self.add.clone() }
     }
 
-    pub fn record(&self, addresses: Vec<Address>, pod_uid: &str) -> io::Result<()> {
-        self.write(&mut self.journal.state.lock(), addresses, pod_uid, true)
+    pub fn record_response(&self, addresses: Vec<Address>, pod_uid: &str) -> io::Result<()> {
+        self.write_record(&mut self.journal.state.lock(), addresses, pod_uid, true)
     }
 
     /// Answers with the addresses of an earlier sandbox of the Pod, if the ledger still has one.
     ///
     /// An ADD without a UID matches no record, because it may be for the next Pod of that name.
-    pub fn inherit(&self) -> io::Result<Option<Vec<Address>>> {
+    pub fn reuse_addresses(&self) -> io::Result<Option<Vec<Address>>> {
         let mut state = self.journal.state.lock();
         let earlier = state.records.values().find(|record| record.recorded && record.add.is_like(self.add));
         let Some(addresses) = earlier.map(|record| record.addresses.clone()) else { return Ok(None) };
         match state.records.get(&self.add.id) {
             Some(own) => Ok(own.add.is_like(self.add).then(|| own.addresses.clone())),
-            None => self.write(&mut state, addresses.clone(), &self.add.pod.uid, false).map(|()| Some(addresses)),
+            None => {
+                self.write_record(&mut state, addresses.clone(), &self.add.pod.uid, false).map(|()| Some(addresses))
+            }
         }
     }
 
-    fn write(&self, state: &mut State, addresses: Vec<Address>, pod_uid: &str, recorded: bool) -> io::Result<()> {
-        let (mut add, boot) = (self.request(), self.journal.boot.clone());
+    fn write_record(
+        &self,
+        state: &mut State,
+        addresses: Vec<Address>,
+        pod_uid: &str,
+        recorded: bool,
+    ) -> io::Result<()> {
+        let (mut add, boot) = (self.build_request(), self.journal.boot.clone());
         pod_uid.clone_into(&mut add.pod.uid);
         let unseen_netns = (!self.sees_netns).then(|| self.add.netns.clone());
-        self.journal.write(state, Record { add, addresses, boot, began: SystemTime::now(), recorded, unseen_netns })
+        self.journal
+            .write_record(state, Record { add, addresses, boot, began: SystemTime::now(), recorded, unseen_netns })
     }
 }
 
-impl Drop for Adding<'_> {
+impl Drop for PendingAdd<'_> {
     fn drop(&mut self) {
         let adding = &mut self.journal.state.lock().adding;
         if let Some(at) = adding.iter().position(|id| *id == self.add.id) {

@@ -40,7 +40,7 @@ pub struct Plugins(HashMap<PathBuf, (Stamp, Support)>);
 type Stamp = (u64, i64, i64);
 
 impl Plugins {
-    pub async fn ask(&mut self, path: &Path) -> Support {
+    pub async fn query_versions(&mut self, path: &Path) -> Support {
         let file = match fs::metadata(path) {
             Ok(file) if file.is_file() => file,
             Err(error) if path.is_symlink() => return Support::Unknown(format!("cannot resolve the symlink: {error}")),
@@ -50,7 +50,7 @@ impl Plugins {
         if let Some((_, support)) = self.0.get(path).filter(|(known, _)| *known == stamp) {
             return support.clone();
         }
-        let support = execute(path, &file).await;
+        let support = probe_plugin(path, &file).await;
         // Any other outcome may be that of a busy Node.
         if matches!(support, Support::Versions(_)) {
             self.0.insert(path.to_owned(), (stamp, support.clone()));
@@ -59,13 +59,13 @@ impl Plugins {
     }
 }
 
-async fn execute(path: &Path, file: &Metadata) -> Support {
+async fn probe_plugin(path: &Path, file: &Metadata) -> Support {
     if file.mode() & 0o111 == 0 {
         return Support::Broken(format!("its mode {:o} is not executable", file.mode() & 0o777));
     }
-    match timeout(TIMEOUT, version(path)).await {
+    match timeout(TIMEOUT, run_version_command(path)).await {
         Err(_) => Support::TimedOut,
-        Ok(Ok(output)) => supported(&output).map_or_else(
+        Ok(Ok(output)) => parse_supported_versions(&output).map_or_else(
             || Support::Broken("its VERSION output has no supportedVersions".to_owned()),
             Support::Versions,
         ),
@@ -77,7 +77,7 @@ async fn execute(path: &Path, file: &Metadata) -> Support {
     }
 }
 
-async fn version(path: &Path) -> io::Result<Vec<u8>> {
+async fn run_version_command(path: &Path) -> io::Result<Vec<u8>> {
     let mut command = Command::new(path);
     // Old plugins demand these variables for every command, so libcni sets them too.
     command.env_clear().envs(["CNI_NETNS", "CNI_IFNAME", "CNI_PATH"].map(|name| (name, "dummy")));
@@ -91,6 +91,6 @@ async fn version(path: &Path) -> io::Result<Vec<u8>> {
     if status.success() { Ok(output) } else { Err(io::Error::other(format!("VERSION failed with {status}"))) }
 }
 
-fn supported(output: &[u8]) -> Option<Vec<String>> {
+fn parse_supported_versions(output: &[u8]) -> Option<Vec<String>> {
     serde_json::from_value(serde_json::from_slice::<Value>(output).ok()?.get_mut("supportedVersions")?.take()).ok()
 }

@@ -10,7 +10,7 @@ use netlink_packet_netfilter::conntrack::{
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProtoFamily};
 
 use super::ip::{Family, from_octets, octets};
-use super::socket::{Attributes, Netlink, Requests, attribute, nested, or_missing};
+use super::socket::{Attributes, Netlink, Requests, attribute, ignore_not_found, nested_attribute};
 
 pub const TCP: u8 = 6;
 pub const UDP: u8 = 17;
@@ -42,7 +42,7 @@ pub struct Connection {
     pub protocol: u8,
     /// The source and destination of the original tuple.
     pub client: SocketAddr,
-    pub asked: SocketAddr,
+    pub original_destination: SocketAddr,
     /// The source and destination after NAT.
     pub source: SocketAddr,
     pub server: SocketAddr,
@@ -60,33 +60,33 @@ pub struct Entry {
 impl Entry {
     /// Lists the matching entries of the default zone.
     pub fn list(netlink: &Netlink, is_wanted: impl Fn(&Connection) -> bool) -> io::Result<Vec<Entry>> {
-        netlink.dump("listing connections", message(None, ConntrackMessage::Get(Vec::new())), |payload| {
-            let (connection, tuple) = parse(Attributes::of_netfilter(payload))?;
+        netlink.dump("listing connections", build_message(None, ConntrackMessage::Get(Vec::new())), |payload| {
+            let (connection, tuple) = parse_entry(Attributes::from_netfilter(payload))?;
             is_wanted(&connection).then(|| Entry { connection, tuple: tuple.0.to_vec() })
         })
     }
 
     pub fn remove(&self, netlink: &Netlink) -> io::Result<()> {
-        or_missing(netlink.request("removing a connection", 0, self.removal()))
+        ignore_not_found(netlink.request("removing a connection", 0, self.delete_message()))
     }
 
     /// Tracks the same connection with another NAT.
     pub fn replace(&self, netlink: &Netlink, connection: &Connection) -> io::Result<()> {
         let mut requests = Requests::default();
-        requests.push("removing a connection", 0, self.removal());
-        requests.push("adding a connection", NLM_F_CREATE | NLM_F_EXCL, connection.addition());
+        requests.push("removing a connection", 0, self.delete_message());
+        requests.push("adding a connection", NLM_F_CREATE | NLM_F_EXCL, connection.create_message());
         // A packet that comes between the two makes an entry with another port.
-        match or_missing(netlink.change(&requests)) {
+        match ignore_not_found(netlink.send_changes(&requests)) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-                or_existing(or_missing(netlink.change(&requests)))
+                ignore_already_exists(ignore_not_found(netlink.send_changes(&requests)))
             }
             replaced => replaced,
         }
     }
 
-    fn removal(&self) -> NetfilterMessage {
+    fn delete_message(&self) -> NetfilterMessage {
         let tuple = ConntrackAttribute::Other(attribute(CTA_TUPLE_ORIG | NLA_F_NESTED, self.tuple.clone()));
-        message(Some(&self.connection), ConntrackMessage::Delete(vec![tuple]))
+        build_message(Some(&self.connection), ConntrackMessage::Delete(vec![tuple]))
     }
 }
 
@@ -108,15 +108,15 @@ impl Connection {
 
     /// Creates the conntrack entry, unless a packet has already created it.
     pub fn add(&self, netlink: &Netlink) -> io::Result<()> {
-        or_existing(netlink.request("adding a connection", NLM_F_CREATE | NLM_F_EXCL, self.addition()))
+        ignore_already_exists(netlink.request("adding a connection", NLM_F_CREATE | NLM_F_EXCL, self.create_message()))
     }
 
-    fn addition(&self) -> NetfilterMessage {
+    fn create_message(&self) -> NetfilterMessage {
         let mut attributes = vec![
-            ConntrackAttribute::CtaTupleOrig(self.tuple(self.client, self.asked)),
-            ConntrackAttribute::CtaTupleReply(self.tuple(self.asked, self.client)),
-            ConntrackAttribute::Other(nat(CTA_NAT_SRC, self.source)),
-            ConntrackAttribute::Other(nat(CTA_NAT_DST, self.server)),
+            ConntrackAttribute::CtaTupleOrig(self.build_tuple(self.client, self.original_destination)),
+            ConntrackAttribute::CtaTupleReply(self.build_tuple(self.original_destination, self.client)),
+            ConntrackAttribute::Other(nat_attribute(CTA_NAT_SRC, self.source)),
+            ConntrackAttribute::Other(nat_attribute(CTA_NAT_DST, self.server)),
             ConntrackAttribute::CtaTimeout(self.timeout_seconds),
             ConntrackAttribute::CtaStatus(Status::Confirmed | Status::SeenReply | Status::Assured),
         ];
@@ -126,10 +126,10 @@ impl Connection {
             let tcp = liberal.into_iter().map(ProtoInfoTCP::Other).chain([ProtoInfoTCP::State(self.tcp_state)]);
             attributes.push(ConntrackAttribute::CtaProtoInfo(vec![ProtoInfo::TCP(tcp.collect())]));
         }
-        message(Some(self), ConntrackMessage::New(attributes))
+        build_message(Some(self), ConntrackMessage::New(attributes))
     }
 
-    fn tuple(&self, from: SocketAddr, to: SocketAddr) -> Vec<Tuple> {
+    fn build_tuple(&self, from: SocketAddr, to: SocketAddr) -> Vec<Tuple> {
         let protocol = ProtoTuple::Protocol(self.protocol.into());
         vec![
             Tuple::Ip(vec![IPTuple::SourceAddress(from.ip()), IPTuple::DestinationAddress(to.ip())]),
@@ -139,44 +139,45 @@ impl Connection {
 }
 
 /// How many connections of this Node could not be tracked because NAT found no free port for them.
-pub fn insert_failures(netlink: &Netlink) -> io::Result<u64> {
+pub fn read_insert_failures(netlink: &Netlink) -> io::Result<u64> {
     let request = ConntrackMessage::Other { message_type: IPCTNL_MSG_CT_GET_STATS_CPU, attributes: Vec::new() };
-    let of_cpu = |payload: &[u8]| Attributes::of_netfilter(payload).array(CTA_STATS_INSERT_FAILED);
-    let counts = netlink.dump("reading the statistics of conntrack", message(None, request), of_cpu)?;
+    let of_cpu = |payload: &[u8]| Attributes::from_netfilter(payload).get_array(CTA_STATS_INSERT_FAILED);
+    let counts = netlink.dump("reading the statistics of conntrack", build_message(None, request), of_cpu)?;
     Ok(counts.into_iter().map(|count| u64::from(u32::from_be_bytes(count))).sum())
 }
 
-fn or_existing(added: io::Result<()>) -> io::Result<()> {
+fn ignore_already_exists(added: io::Result<()>) -> io::Result<()> {
     added.or_else(|error| if error.kind() == ErrorKind::AlreadyExists { Ok(()) } else { Err(error) })
 }
 
-fn message(about: Option<&Connection>, message: ConntrackMessage) -> NetfilterMessage {
+fn build_message(about: Option<&Connection>, message: ConntrackMessage) -> NetfilterMessage {
     use NetfilterProtoFamily::{IPv4, IPv6, Unspec};
-    let family = about.map_or(Unspec, |it| Family::of(it.client.ip()).pick(IPv4, IPv6));
+    let family = about.map_or(Unspec, |it| Family::from_address(it.client.ip()).pick(IPv4, IPv6));
     NetfilterMessage::new(NetfilterHeader::new(family, 0, 0), message)
 }
 
 /// The connection of an entry of the default zone, and its original tuple.
-pub(super) fn parse(entry: Attributes<'_>) -> Option<(Connection, Attributes<'_>)> {
+pub(super) fn parse_entry(entry: Attributes<'_>) -> Option<(Connection, Attributes<'_>)> {
     let tuple = entry.get(CTA_TUPLE_ORIG).filter(|_| entry.get(CTA_ZONE).is_none())?;
-    let ((protocol, client, asked), (_, server, source)) = (ends(tuple)?, ends(entry.get(CTA_TUPLE_REPLY)?)?);
-    let timeout_seconds = entry.array(CTA_TIMEOUT).map_or(0, u32::from_be_bytes);
-    let tcp = entry.get(CTA_PROTOINFO).and_then(|it| it.get(CTA_PROTOINFO_TCP)?.array(CTA_PROTOINFO_TCP_STATE));
+    let ((protocol, client, original_destination), (_, server, source)) =
+        (parse_tuple(tuple)?, parse_tuple(entry.get(CTA_TUPLE_REPLY)?)?);
+    let timeout_seconds = entry.get_array(CTA_TIMEOUT).map_or(0, u32::from_be_bytes);
+    let tcp = entry.get(CTA_PROTOINFO).and_then(|it| it.get(CTA_PROTOINFO_TCP)?.get_array(CTA_PROTOINFO_TCP_STATE));
     let [tcp_state] = tcp.unwrap_or([0]);
-    Some((Connection { protocol, client, asked, source, server, timeout_seconds, tcp_state }, tuple))
+    Some((Connection { protocol, client, original_destination, source, server, timeout_seconds, tcp_state }, tuple))
 }
 
 /// The protocol, the source and the destination.
-fn ends(tuple: Attributes) -> Option<(u8, SocketAddr, SocketAddr)> {
-    let (mut addresses, ports) = (tuple.get(CTA_TUPLE_IP)?.all(), tuple.get(CTA_TUPLE_PROTO)?);
+fn parse_tuple(tuple: Attributes) -> Option<(u8, SocketAddr, SocketAddr)> {
+    let (mut addresses, ports) = (tuple.get(CTA_TUPLE_IP)?.entries(), tuple.get(CTA_TUPLE_PROTO)?);
     let mut end = |port| {
-        Some(SocketAddr::new(from_octets(addresses.next()?.1.0)?, ports.array(port).map_or(0, u16::from_be_bytes)))
+        Some(SocketAddr::new(from_octets(addresses.next()?.1.0)?, ports.get_array(port).map_or(0, u16::from_be_bytes)))
     };
-    Some((u8::from_be_bytes(ports.array(CTA_PROTO_NUM)?), end(CTA_PROTO_SRC_PORT)?, end(CTA_PROTO_DST_PORT)?))
+    Some((u8::from_be_bytes(ports.get_array(CTA_PROTO_NUM)?), end(CTA_PROTO_SRC_PORT)?, end(CTA_PROTO_DST_PORT)?))
 }
 
 /// Sets only the minimum address and port of the range. The kernel defaults the maximum to them.
-fn nat(kind: u16, to: SocketAddr) -> DefaultNla {
-    let address = attribute(Family::of(to.ip()).pick(1, 4), octets(to.ip()));
-    nested(kind, &[address, nested(3, &[attribute(1, to.port().to_be_bytes())])])
+fn nat_attribute(kind: u16, to: SocketAddr) -> DefaultNla {
+    let address = attribute(Family::from_address(to.ip()).pick(1, 4), octets(to.ip()));
+    nested_attribute(kind, &[address, nested_attribute(3, &[attribute(1, to.port().to_be_bytes())])])
 }

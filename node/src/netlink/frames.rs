@@ -12,7 +12,7 @@ use super::ip::Mac;
 
 /// IEEE 802's "local experimental" type.
 pub const ETHER_TYPE: [u8; 2] = [0x88, 0xb5];
-const HEADER: usize = 14;
+const ETH_HLEN: usize = 14;
 
 /// A packet socket on a named link, which may be deleted and recreated.
 pub struct FrameSocket {
@@ -31,7 +31,7 @@ impl FrameSocket {
     }
 
     /// Binds the socket to its link, unless it is bound. Nothing is received before.
-    pub fn attach(&mut self) -> io::Result<LinkAddr> {
+    pub fn bind_to_link(&mut self) -> io::Result<LinkAddr> {
         if let Some(link) = self.link {
             return Ok(link);
         }
@@ -43,21 +43,21 @@ impl FrameSocket {
 
     /// A frame that nftables drops counts as sent.
     pub fn send(&mut self, to: Mac, payload: &[u8]) -> io::Result<()> {
-        let frame = [&to[..], &self.attach()?.addr().unwrap_or_default(), &ETHER_TYPE, payload].concat();
+        let frame = [&to[..], &self.bind_to_link()?.addr().unwrap_or_default(), &ETHER_TYPE, payload].concat();
         match send(self.as_raw_fd(), &frame, MsgFlags::empty()) {
             Ok(_) | Err(Errno::ENOBUFS) => Ok(()),
-            Err(error) => Err(self.failed(error)),
+            Err(error) => Err(self.handle_error(error)),
         }
     }
 
     /// The payload of the next frame. It is empty for one that may have come by another link.
     pub fn receive(&mut self) -> io::Result<Vec<u8>> {
         let mut frame = [0; 512];
-        let length = recv(self.as_raw_fd(), &mut frame, MsgFlags::empty()).map_err(|error| self.failed(error))?;
-        Ok(frame.get(HEADER..length).filter(|_| self.link.is_some()).unwrap_or_default().to_vec())
+        let length = recv(self.as_raw_fd(), &mut frame, MsgFlags::empty()).map_err(|error| self.handle_error(error))?;
+        Ok(frame.get(ETH_HLEN..length).filter(|_| self.link.is_some()).unwrap_or_default().to_vec())
     }
 
-    fn failed(&mut self, error: Errno) -> io::Error {
+    fn handle_error(&mut self, error: Errno) -> io::Error {
         self.link.take_if(|_| error != Errno::EAGAIN);
         error.into()
     }

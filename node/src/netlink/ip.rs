@@ -16,15 +16,15 @@ pub enum Family {
 impl Family {
     pub const BOTH: [Family; 2] = [Family::V4, Family::V6];
 
-    pub fn of(address: IpAddr) -> Family {
+    pub fn from_address(address: IpAddr) -> Family {
         if address.is_ipv4() { Family::V4 } else { Family::V6 }
     }
 
     pub fn from_netlink(family: AddressFamily) -> Option<Family> {
-        Family::BOTH.into_iter().find(|it| it.netlink() == family)
+        Family::BOTH.into_iter().find(|it| it.to_netlink() == family)
     }
 
-    pub fn netlink(self) -> AddressFamily {
+    pub fn to_netlink(self) -> AddressFamily {
         self.pick(AddressFamily::Inet, AddressFamily::Inet6)
     }
 
@@ -32,12 +32,12 @@ impl Family {
         if self == Family::V4 { v4 } else { v6 }
     }
 
-    pub fn width(self) -> u32 {
+    pub fn address_len(self) -> u32 {
         self.pick(4, 16)
     }
 
     /// The destination of a default route.
-    pub fn everything(self) -> IpNet {
+    pub fn default_route(self) -> IpNet {
         IpNet::new_assert(self.pick(Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()), 0)
     }
 }
@@ -55,7 +55,7 @@ pub fn from_octets(octets: &[u8]) -> Option<IpAddr> {
 }
 
 /// `None` if the network extends to the last address.
-pub fn behind(network: IpNet) -> Option<IpAddr> {
+pub fn first_address_after(network: IpNet) -> Option<IpAddr> {
     match network.broadcast() {
         IpAddr::V4(last) => last.to_bits().checked_add(1).map(|it| IpAddr::V4(it.into())),
         IpAddr::V6(last) => last.to_bits().checked_add(1).map(|it| IpAddr::V6(it.into())),
@@ -72,7 +72,7 @@ impl Networks {
         behind > 0 && self.0[behind - 1].contains(&address)
     }
 
-    pub fn all(&self) -> impl Iterator<Item = IpNet> {
+    pub fn cidrs(&self) -> impl Iterator<Item = IpNet> {
         self.0.iter().copied()
     }
 

@@ -2,7 +2,7 @@
 
 use netlink_packet_route::link::{AfSpecInet, AfSpecUnspec, LinkAttribute, LinkMessage};
 
-use super::socket::{attribute, nested};
+use super::socket::{attribute, nested_attribute};
 
 const IFLA_INET_CONF: u16 = 1;
 const IPV4_DEVCONF_RP_FILTER: u16 = 8;
@@ -16,7 +16,7 @@ pub fn link_message(name: &str, attributes: impl IntoIterator<Item = LinkAttribu
 
 /// Sets `rp_filter=2`. A container may read `/proc/sys`, but has to write by netlink.
 pub fn loose_rp_filter() -> LinkAttribute {
-    let loose = nested(IFLA_INET_CONF, &[attribute(IPV4_DEVCONF_RP_FILTER, LOOSE.to_ne_bytes())]);
+    let loose = nested_attribute(IFLA_INET_CONF, &[attribute(IPV4_DEVCONF_RP_FILTER, LOOSE.to_ne_bytes())]);
     LinkAttribute::AfSpecUnspec(vec![AfSpecUnspec::Inet(vec![AfSpecInet::Other(loose)])])
 }
 

@@ -40,9 +40,9 @@ pub mod vlan;
 /// For fuzzing: reads a datagram with each of our own parsers of netlink replies, and counts what they recognise.
 pub fn parse_reply(datagram: &[u8]) -> std::io::Result<usize> {
     let mut count = 0;
-    socket::Requests::default().answers(datagram, |payload| {
-        let object = socket::Attributes::of_netfilter(payload);
-        count += usize::from(conntrack::parse(object).is_some()) + usize::from(nft::recognises(object));
+    socket::Requests::default().parse_replies(datagram, |payload| {
+        let object = socket::Attributes::from_netfilter(payload);
+        count += usize::from(conntrack::parse_entry(object).is_some()) + usize::from(nft::is_parsable(object));
     })?;
     Ok(count)
 }

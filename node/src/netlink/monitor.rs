@@ -31,8 +31,8 @@ const NFTA_TABLE_NAME: u16 = 1;
 /// Calls `changed` after each change that may concern the agent, until it returns `false`.
 pub fn listen(changed: &(impl Fn() -> bool + Clone + Send + 'static)) -> io::Result<()> {
     for (protocol, groups, matters) in [
-        (protocols::NETLINK_ROUTE, &ROUTE_GROUPS[..], concerns_routing as fn(u16, &[u8]) -> bool),
-        (protocols::NETLINK_NETFILTER, &[NFNLGRP_NFTABLES], concerns_tables),
+        (protocols::NETLINK_ROUTE, &ROUTE_GROUPS[..], is_relevant_route_event as fn(u16, &[u8]) -> bool),
+        (protocols::NETLINK_NETFILTER, &[NFNLGRP_NFTABLES], is_relevant_nft_event),
     ] {
         let (mut socket, changed) = (Socket::new(protocol)?, changed.clone());
         socket.bind_auto()?;
@@ -43,7 +43,7 @@ pub fn listen(changed: &(impl Fn() -> bool + Clone + Send + 'static)) -> io::Res
             loop {
                 datagram.clear();
                 let has_changed = match socket.recv(&mut datagram, 0) {
-                    Ok(_) => messages(&datagram).any(|(kind, payload)| matters(kind, payload)),
+                    Ok(_) => split_messages(&datagram).any(|(kind, payload)| matters(kind, payload)),
                     // After an overrun, anything may have been missed.
                     Err(error) => error.kind() != ErrorKind::Interrupted,
                 };
@@ -56,7 +56,7 @@ pub fn listen(changed: &(impl Fn() -> bool + Clone + Send + 'static)) -> io::Res
     Ok(())
 }
 
-fn messages(mut rest: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
+fn split_messages(mut rest: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     std::iter::from_fn(move || {
         let message = NetlinkBuffer::new_checked(rest).ok()?;
         rest = rest.get((message.length() as usize).next_multiple_of(4)..).unwrap_or_default();
@@ -65,7 +65,7 @@ fn messages(mut rest: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
 }
 
 /// A routing daemon's routes and the neighbour cache change all the time.
-fn concerns_routing(kind: u16, payload: &[u8]) -> bool {
+fn is_relevant_route_event(kind: u16, payload: &[u8]) -> bool {
     match kind {
         RTM_NEWADDR => !is_advertised(Attributes(payload.get(8..).unwrap_or_default())),
         RTM_NEWROUTE | RTM_DELROUTE => RouteHeader::parse(payload)
@@ -79,10 +79,10 @@ fn concerns_routing(kind: u16, payload: &[u8]) -> bool {
 
 /// Whether an address is on the route link. The agent renews these several times in each lease.
 fn is_advertised(address: Attributes) -> bool {
-    let flags = address.array(IFA_FLAGS).map_or(0, u32::from_ne_bytes);
+    let flags = address.get_array(IFA_FLAGS).map_or(0, u32::from_ne_bytes);
     has_our_mark(address) && flags & AddressFlags::Noprefixroute.bits() == 0
 }
 
-fn concerns_tables(_: u16, payload: &[u8]) -> bool {
-    Attributes::of_netfilter(payload).get(NFTA_TABLE_NAME).is_some_and(|name| name.0.starts_with(b"holdfast"))
+fn is_relevant_nft_event(_: u16, payload: &[u8]) -> bool {
+    Attributes::from_netfilter(payload).get(NFTA_TABLE_NAME).is_some_and(|name| name.0.starts_with(b"holdfast"))
 }

@@ -11,7 +11,7 @@ use super::ip::Mac;
 
 /// Calls `on_claim` with the sender of each ARP packet and the target of each neighbour advertisement, until it returns
 /// `false`.
-pub fn listen(heard: &(impl Fn(IpAddr, Mac) -> bool + Clone + Send + 'static)) -> io::Result<()> {
+pub fn listen(on_claim: &(impl Fn(IpAddr, Mac) -> bool + Clone + Send + 'static)) -> io::Result<()> {
     for (family, kind, protocol, read) in [
         (AddressFamily::PACKET, SocketType::DGRAM, eth::ARP, arp_sender as fn(&[u8]) -> _),
         (AddressFamily::INET6, SocketType::RAW, ipproto::ICMPV6, advertiser),
@@ -21,12 +21,12 @@ pub fn listen(heard: &(impl Fn(IpAddr, Mac) -> bool + Clone + Send + 'static)) -
             Err(rustix::io::Errno::AFNOSUPPORT) if family == AddressFamily::INET6 => continue,
             Err(error) => return Err(io::Error::other(format!("{error}: the agent needs the capability NET_RAW"))),
         };
-        let heard = heard.clone();
+        let on_claim = on_claim.clone();
         thread::Builder::new().name("neighbours".to_owned()).spawn(move || {
             let mut packet = [0; 256];
             loop {
                 let claim = recv(&socket, &mut packet, RecvFlags::empty()).ok().and_then(|(n, _)| read(&packet[..n]));
-                if claim.is_some_and(|(address, mac)| !heard(address, mac)) {
+                if claim.is_some_and(|(address, mac)| !on_claim(address, mac)) {
                     return;
                 }
             }

@@ -88,9 +88,9 @@ pub struct Network {
 impl Network {
     pub fn read(netlink: &Netlink) -> io::Result<Network> {
         let links = Network::links(netlink)?;
-        let addresses = netlink.dump("listing addresses", GetAddress(AddressMessage::default()), address)?;
+        let addresses = netlink.dump("listing addresses", GetAddress(AddressMessage::default()), parse_address)?;
         let hops = NextHops::read(netlink);
-        let routes = netlink.dump("listing routes", GetRoute(RouteMessage::default()), |it| route(it, &hops))?;
+        let routes = netlink.dump("listing routes", GetRoute(RouteMessage::default()), |it| parse_route(it, &hops))?;
         let (main_routes, our_routes) =
             routes.into_iter().flatten().partition(|it| it.table == u32::from(RouteHeader::RT_TABLE_MAIN));
         Ok(Network { links, addresses, main_routes, our_routes, outward_veths: BTreeSet::new() })
@@ -98,7 +98,7 @@ impl Network {
 
     /// The links alone, by their index.
     pub fn links(netlink: &Netlink) -> io::Result<BTreeMap<u32, Link>> {
-        Ok(netlink.dump("listing links", GetLink(LinkMessage::default()), link)?.into_iter().collect())
+        Ok(netlink.dump("listing links", GetLink(LinkMessage::default()), parse_link)?.into_iter().collect())
     }
 
     pub fn link_named(&self, name: &str) -> Option<u32> {
@@ -120,23 +120,23 @@ impl Network {
 
     /// The Node's address whose subnet contains `address`. A bridge with only containers or VMs, such as `docker0`, is
     /// no LAN.
-    pub fn lan_of(&self, address: IpAddr) -> Option<&Address> {
+    pub fn find_lan_address(&self, address: IpAddr) -> Option<&Address> {
         let is_local_bridge = |link: u32| {
             self.links.get(&link).is_some_and(|it| it.kind == "bridge")
                 && self.outward_ports(link).all(|(_, port)| port.kind == "tun")
                 && self.main_routes.iter().all(|route| route.link != link || route.gateway.is_none())
         };
-        self.theirs().find(|it| it.network.contains(&address) && !is_local_bridge(it.link))
+        self.node_addresses().find(|it| it.network.contains(&address) && !is_local_bridge(it.link))
     }
 
     /// The egress IPs that the agent has put on links.
-    pub fn ours(&self) -> impl Iterator<Item = &Address> {
+    pub fn agent_addresses(&self) -> impl Iterator<Item = &Address> {
         let is_of_tunnel = |it: &Address| matches!(it.network.addr(), IpAddr::V4(four) if four.is_link_local());
         self.addresses.iter().filter(move |it| it.is_ours && !is_of_tunnel(it))
     }
 
     /// The global addresses that the agent did not add.
-    pub fn theirs(&self) -> impl Iterator<Item = &Address> {
+    pub fn node_addresses(&self) -> impl Iterator<Item = &Address> {
         self.addresses.iter().filter(|it| it.is_global && !it.is_ours)
     }
 
@@ -147,15 +147,15 @@ impl Network {
     }
 }
 
-fn link(payload: &[u8]) -> Option<(u32, Link)> {
+fn parse_link(payload: &[u8]) -> Option<(u32, Link)> {
     let (header, attributes) = (LinkHeader::parse(payload).ok()?, Attributes(payload.get(16..)?));
     let link = Link {
-        name: attributes.text(IFLA_IFNAME)?,
-        kind: attributes.get(IFLA_LINKINFO).and_then(|it| it.text(IFLA_INFO_KIND)).unwrap_or_default(),
-        alias: attributes.text(IFLA_IFALIAS).unwrap_or_default(),
-        mac: attributes.array(IFLA_ADDRESS),
-        mtu: u32::from_ne_bytes(attributes.array(IFLA_MTU)?),
-        master: attributes.array(IFLA_MASTER).map(u32::from_ne_bytes),
+        name: attributes.get_string(IFLA_IFNAME)?,
+        kind: attributes.get(IFLA_LINKINFO).and_then(|it| it.get_string(IFLA_INFO_KIND)).unwrap_or_default(),
+        alias: attributes.get_string(IFLA_IFALIAS).unwrap_or_default(),
+        mac: attributes.get_array(IFLA_ADDRESS),
+        mtu: u32::from_ne_bytes(attributes.get_array(IFLA_MTU)?),
+        master: attributes.get_array(IFLA_MASTER).map(u32::from_ne_bytes),
         flags: header.flags,
         vlan: parse_vlan(attributes),
     };
@@ -163,12 +163,12 @@ fn link(payload: &[u8]) -> Option<(u32, Link)> {
 }
 
 fn parse_vlan(link: Attributes) -> Option<Vlan> {
-    let info = link.get(IFLA_LINKINFO).filter(|it| it.text(IFLA_INFO_KIND).is_some_and(|kind| kind == "vlan"))?;
-    let id = u16::from_ne_bytes(info.get(IFLA_INFO_DATA)?.array(IFLA_VLAN_ID)?);
-    Some(Vlan { id, trunk: u32::from_ne_bytes(link.array(IFLA_LINK)?) })
+    let info = link.get(IFLA_LINKINFO).filter(|it| it.get_string(IFLA_INFO_KIND).is_some_and(|kind| kind == "vlan"))?;
+    let id = u16::from_ne_bytes(info.get(IFLA_INFO_DATA)?.get_array(IFLA_VLAN_ID)?);
+    Some(Vlan { id, trunk: u32::from_ne_bytes(link.get_array(IFLA_LINK)?) })
 }
 
-fn address(payload: &[u8]) -> Option<Address> {
+fn parse_address(payload: &[u8]) -> Option<Address> {
     let (header, attributes) = (AddressHeader::parse(payload).ok()?, Attributes(payload.get(8..)?));
     let address = from_octets(attributes.get(IFA_LOCAL).or(attributes.get(IFA_ADDRESS))?.0)?;
     Some(Address {
@@ -182,10 +182,11 @@ fn address(payload: &[u8]) -> Option<Address> {
 
 /// Whether the agent has added this address. Agents before 0.3.0 set only the protocol.
 pub(super) fn has_our_mark(address: Attributes) -> bool {
-    address.array(IFA_PROTO) == Some([PROTOCOL]) || address.array(IFA_RT_PRIORITY) == Some(ADDRESS_METRIC.to_ne_bytes())
+    address.get_array(IFA_PROTO) == Some([PROTOCOL])
+        || address.get_array(IFA_RT_PRIORITY) == Some(ADDRESS_METRIC.to_ne_bytes())
 }
 
-fn route(payload: &[u8], hops: &NextHops) -> Option<Vec<Route>> {
+fn parse_route(payload: &[u8], hops: &NextHops) -> Option<Vec<Route>> {
     let (header, attributes) = (RouteHeader::parse(payload).ok()?, Attributes(payload.get(12..)?));
     let counts = header.table == RouteHeader::RT_TABLE_MAIN || u8::from(header.protocol) == PROTOCOL;
     let family = Family::from_netlink(header.address_family).filter(|_| counts && header.kind == RouteType::Unicast)?;
@@ -193,8 +194,13 @@ fn route(payload: &[u8], hops: &NextHops) -> Option<Vec<Route>> {
     if header.flags.contains(RouteFlags::Cloned) {
         return None;
     }
-    let first = attributes.get(RTA_DST).and_then(|it| from_octets(it.0)).unwrap_or(family.everything().addr());
+    let first = attributes.get(RTA_DST).and_then(|it| from_octets(it.0)).unwrap_or(family.default_route().addr());
     let destination = IpNet::new(first, header.destination_prefix_length).ok()?;
-    let table = u32::from_ne_bytes(attributes.array(RTA_TABLE)?);
-    Some(hops.of(attributes).into_iter().map(|(link, gateway)| Route { table, destination, gateway, link }).collect())
+    let table = u32::from_ne_bytes(attributes.get_array(RTA_TABLE)?);
+    Some(
+        hops.resolve_route(attributes)
+            .into_iter()
+            .map(|(link, gateway)| Route { table, destination, gateway, link })
+            .collect(),
+    )
 }

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use super::ip::{Family, behind};
+use super::ip::{Family, first_address_after};
 
 /// The first address of each range, in order. A range ends where the next begins, and has another value than that.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,9 +15,9 @@ impl<T: PartialEq> Ranges<T> {
     /// `first` is the value up to the first of the `starts`, which ascend.
     pub fn new(family: Family, first: T, starts: impl IntoIterator<Item = (IpAddr, T)>) -> Ranges<T> {
         let mut starts = starts.into_iter().peekable();
-        let zero = family.everything().addr();
+        let zero = family.default_route().addr();
         let first = starts.next_if(|(start, _)| *start == zero).unwrap_or((zero, first));
-        Ranges::merged([first].into_iter().chain(starts))
+        Ranges::from_starts([first].into_iter().chain(starts))
     }
 
     /// Each address has the value of its longest prefix, or else `rest`. Prefixes of the other family are ignored.
@@ -25,12 +25,13 @@ impl<T: PartialEq> Ranges<T> {
     where
         T: Copy,
     {
-        let mut prefixes: Vec<_> = prefixes.into_iter().filter(|(it, _)| Family::of(it.addr()) == family).collect();
+        let mut prefixes: Vec<_> =
+            prefixes.into_iter().filter(|(it, _)| Family::from_address(it.addr()) == family).collect();
         // Prefixes nest, so in this order no range begins inside the next prefix.
         prefixes.sort_by_key(|(prefix, _)| prefix.prefix_len());
         let mut starts = BTreeMap::<IpAddr, T>::new();
         for (prefix, value) in prefixes {
-            if let Some(end) = behind(prefix) {
+            if let Some(end) = first_address_after(prefix) {
                 let outer = starts.range(..=end).next_back().map_or(rest, |(_, outer)| *outer);
                 starts.insert(end, outer);
             }
@@ -39,7 +40,7 @@ impl<T: PartialEq> Ranges<T> {
         Ranges::new(family, rest, starts)
     }
 
-    fn merged(starts: impl Iterator<Item = (IpAddr, T)>) -> Ranges<T> {
+    fn from_starts(starts: impl Iterator<Item = (IpAddr, T)>) -> Ranges<T> {
         let mut starts: Vec<_> = starts.collect();
         starts.dedup_by(|later, earlier| later.1 == earlier.1);
         Ranges(starts)
@@ -48,14 +49,14 @@ impl<T: PartialEq> Ranges<T> {
 
 impl<T> Ranges<T> {
     pub fn family(&self) -> Family {
-        Family::of(self.0[0].0)
+        Family::from_address(self.0[0].0)
     }
 
-    pub fn at(&self, address: IpAddr) -> &T {
+    pub fn value_at(&self, address: IpAddr) -> &T {
         &self.0[self.0.partition_point(|(start, _)| *start <= address).saturating_sub(1)].1
     }
 
-    pub fn uniform(&self) -> Option<&T> {
+    pub fn uniform_value(&self) -> Option<&T> {
         (self.0.len() == 1).then(|| &self.0[0].1)
     }
 
@@ -68,13 +69,15 @@ impl<T> Ranges<T> {
     }
 
     pub fn map<U: PartialEq>(&self, mut change: impl FnMut(&T) -> U) -> Ranges<U> {
-        Ranges::merged(self.0.iter().map(|(start, value)| (*start, change(value))))
+        Ranges::from_starts(self.0.iter().map(|(start, value)| (*start, change(value))))
     }
 
     /// Combines the two values of each address.
     pub fn zip<U, V: PartialEq>(&self, other: &Ranges<U>, combine: impl Fn(&T, &U) -> V) -> Ranges<V> {
         let starts: BTreeSet<_> = self.0.iter().map(|it| it.0).chain(other.0.iter().map(|it| it.0)).collect();
-        Ranges::merged(starts.into_iter().map(|start| (start, combine(self.at(start), other.at(start)))))
+        Ranges::from_starts(
+            starts.into_iter().map(|start| (start, combine(self.value_at(start), other.value_at(start)))),
+        )
     }
 }
 
@@ -90,7 +93,7 @@ fn the_longest_prefix_decides_in_any_order() {
         for address in (0..=255u8).flat_map(|first| [[first, 0, 0, 0], [first, 255, 255, 255]]).map(IpAddr::from) {
             let matching = prefixes.iter().filter(|(prefix, _)| prefix.contains(&address));
             let longest = matching.max_by_key(|(prefix, _)| prefix.prefix_len()).and_then(|(_, value)| *value);
-            assert_eq!(*ranges.at(address), longest, "{address} in {prefixes:?}");
+            assert_eq!(*ranges.value_at(address), longest, "{address} in {prefixes:?}");
         }
     }
 }

@@ -34,15 +34,15 @@ pub fn put_address(netlink: &Netlink, network: &Network, link: u32, address: IpA
     let mut message = address_message(link, address);
     message.header.scope = match address {
         IpAddr::V4(four) if four.is_link_local() => AddressScope::Host,
-        IpAddr::V4(_) if !ipv4_links(network).contains(&link) => AddressScope::Link,
+        IpAddr::V4(_) if !links_with_node_ipv4(network).contains(&link) => AddressScope::Link,
         _ => AddressScope::Universe,
     };
-    put(netlink, message, address, seconds, AddressFlags::Nodad | AddressFlags::Noprefixroute)
+    send_new_address(netlink, message, address, seconds, AddressFlags::Nodad | AddressFlags::Noprefixroute)
 }
 
 /// The addresses, with their links, whose position or scope is no longer what [`put_address`] would give them.
 pub fn find_misplaced(network: &Network) -> BTreeSet<(IpAddr, u32)> {
-    let (numbered, mut passed, mut misplaced) = (ipv4_links(network), BTreeSet::new(), BTreeSet::new());
+    let (numbered, mut passed, mut misplaced) = (links_with_node_ipv4(network), BTreeSet::new(), BTreeSet::new());
     for it in network.addresses.iter().filter(|it| it.network.addr().is_ipv4()) {
         if !it.is_ours {
             passed.extend(it.is_global.then_some(it.link));
@@ -53,16 +53,16 @@ pub fn find_misplaced(network: &Network) -> BTreeSet<(IpAddr, u32)> {
     misplaced
 }
 
-fn ipv4_links(network: &Network) -> BTreeSet<u32> {
-    network.theirs().filter(|it| it.network.addr().is_ipv4()).map(|it| it.link).collect()
+fn links_with_node_ipv4(network: &Network) -> BTreeSet<u32> {
+    network.node_addresses().filter(|it| it.network.addr().is_ipv4()).map(|it| it.link).collect()
 }
 
 /// Adds or renews an address for a routing daemon, which may ignore one that asks for no prefix route.
 pub fn put_advertised_address(netlink: &Netlink, link: u32, address: IpAddr, seconds: u32) -> io::Result<()> {
-    put(netlink, address_message(link, address), address, seconds, AddressFlags::Nodad)
+    send_new_address(netlink, address_message(link, address), address, seconds, AddressFlags::Nodad)
 }
 
-fn put(
+fn send_new_address(
     netlink: &Netlink,
     mut message: AddressMessage,
     address: IpAddr,
@@ -89,8 +89,8 @@ pub fn remove_address(netlink: &Netlink, link: u32, address: IpAddr) -> io::Resu
 }
 
 fn address_message(link: u32, address: IpAddr) -> AddressMessage {
-    let (mut message, family) = (AddressMessage::default(), Family::of(address));
-    (message.header.family, message.header.prefix_len) = (family.netlink(), family.pick(32, 128));
+    let (mut message, family) = (AddressMessage::default(), Family::from_address(address));
+    (message.header.family, message.header.prefix_len) = (family.to_netlink(), family.pick(32, 128));
     message.header.index = link;
     message.attributes.push(AddressAttribute::Local(address));
     message
@@ -108,7 +108,7 @@ pub fn remove_route(netlink: &Netlink, route: &Route) -> io::Result<()> {
 
 fn route_message(route: &Route) -> RouteMessage {
     let (mut message, destination) = (RouteMessage::default(), route.destination.addr());
-    message.header.address_family = Family::of(destination).netlink();
+    message.header.address_family = Family::from_address(destination).to_netlink();
     message.header.destination_prefix_length = route.destination.prefix_len();
     (message.header.protocol, message.header.kind) = (PROTOCOL.into(), RouteType::Unicast);
     message.header.scope = if route.gateway.is_some() { RouteScope::Universe } else { RouteScope::Link };
@@ -131,32 +131,32 @@ pub struct MarkRule {
 
 /// Reconciles the agent's routing rules with `wanted`.
 pub fn set_rules(netlink: &Netlink, wanted: &[MarkRule]) -> io::Result<()> {
-    let present = netlink.dump("listing routing rules", GetRule(RuleMessage::default()), MarkRule::read)?;
+    let present = netlink.dump("listing routing rules", GetRule(RuleMessage::default()), MarkRule::parse)?;
     for rule in wanted.iter().filter(|rule| !present.contains(rule)) {
-        netlink.request("adding a routing rule", NLM_F_CREATE, NewRule(rule.message()))?;
+        netlink.request("adding a routing rule", NLM_F_CREATE, NewRule(rule.to_message()))?;
     }
     let mut unwanted = present.iter().filter(|rule| !wanted.contains(rule));
-    unwanted.try_for_each(|rule| netlink.request("removing a routing rule", 0, DelRule(rule.message())))
+    unwanted.try_for_each(|rule| netlink.request("removing a routing rule", 0, DelRule(rule.to_message())))
 }
 
 impl MarkRule {
-    fn read(payload: &[u8]) -> Option<MarkRule> {
+    fn parse(payload: &[u8]) -> Option<MarkRule> {
         let (header, attributes) = (RuleHeader::parse(payload).ok()?, Attributes(payload.get(12..)?));
-        let number = |kind| attributes.array(kind).map(u32::from_ne_bytes);
+        let number = |kind| attributes.get_array(kind).map(u32::from_ne_bytes);
         Some(MarkRule {
             family: Family::from_netlink(header.family)
-                .filter(|_| attributes.array(FRA_PROTOCOL) == Some([PROTOCOL]))?,
+                .filter(|_| attributes.get_array(FRA_PROTOCOL) == Some([PROTOCOL]))?,
             priority: number(FRA_PRIORITY).unwrap_or(0),
-            from_link: attributes.text(FRA_IIFNAME),
+            from_link: attributes.get_string(FRA_IIFNAME),
             mark: number(FRA_FWMARK)?,
             mask: number(FRA_FWMASK)?,
             table: number(FRA_TABLE)?,
         })
     }
 
-    fn message(&self) -> RuleMessage {
+    fn to_message(&self) -> RuleMessage {
         let mut message = RuleMessage::default();
-        (message.header.family, message.header.action) = (self.family.netlink(), RuleAction::ToTable);
+        (message.header.family, message.header.action) = (self.family.to_netlink(), RuleAction::ToTable);
         message.attributes = vec![
             RuleAttribute::Priority(self.priority),
             RuleAttribute::FwMark(self.mark),

@@ -11,7 +11,7 @@ use netlink_sys::{Socket, protocols};
 use rustix::net::sockopt::set_socket_send_buffer_size_force;
 
 /// The kernel puts no more than 32 KiB into one datagram.
-const DATAGRAM: usize = 64 << 10;
+const DATAGRAM_MAX: usize = 64 << 10;
 /// A transaction of nftables is one datagram, however large. This is only a bound, and takes no memory.
 const SEND_BUFFER: usize = 256 << 20;
 
@@ -40,21 +40,21 @@ impl Requests {
     }
 
     /// Calls `answer` with each payload in a datagram, and returns the first error.
-    pub(super) fn answers(&self, mut datagram: &[u8], mut answer: impl FnMut(&[u8])) -> io::Result<()> {
+    pub(super) fn parse_replies(&self, mut datagram: &[u8], mut answer: impl FnMut(&[u8])) -> io::Result<()> {
         let mut result = Ok(());
         while let Ok(message) = NetlinkBuffer::new_checked(datagram) {
             if !matches!(message.message_type(), NLMSG_ERROR | NLMSG_DONE) {
                 answer(message.payload());
             } else if let Some(code @ ..0) = message.payload().first_chunk().copied().map(i32::from_ne_bytes) {
                 let error = io::Error::from_raw_os_error(code.saturating_neg());
-                result = result.and(Err(self.failed(message.sequence_number(), &error)));
+                result = result.and(Err(self.annotate_error(message.sequence_number(), &error)));
             }
             datagram = datagram.get((message.length() as usize).next_multiple_of(4)..).unwrap_or_default();
         }
         result
     }
 
-    fn failed(&self, sequence: u32, error: &io::Error) -> io::Error {
+    fn annotate_error(&self, sequence: u32, error: &io::Error) -> io::Error {
         let purpose = self.purposes.get(sequence as usize).map_or("netlink", String::as_str);
         io::Error::new(error.kind(), format!("{purpose}: {error}"))
     }
@@ -66,17 +66,17 @@ pub struct Netlink {
 }
 
 impl Netlink {
-    pub fn route() -> io::Result<Netlink> {
-        Netlink::open(protocols::NETLINK_ROUTE)?.for_changes()
+    pub fn open_route() -> io::Result<Netlink> {
+        Netlink::open(protocols::NETLINK_ROUTE)?.enlarge_send_buffer()
     }
 
     /// A socket that only reads, and so needs no capability. An agent without the gateway has none.
-    pub fn route_reader() -> io::Result<Netlink> {
+    pub fn open_route_read_only() -> io::Result<Netlink> {
         Netlink::open(protocols::NETLINK_ROUTE)
     }
 
-    pub fn netfilter() -> io::Result<Netlink> {
-        Netlink::open(protocols::NETLINK_NETFILTER)?.for_changes()
+    pub fn open_netfilter() -> io::Result<Netlink> {
+        Netlink::open(protocols::NETLINK_NETFILTER)?.enlarge_send_buffer()
     }
 
     fn open(protocol: isize) -> io::Result<Netlink> {
@@ -86,7 +86,7 @@ impl Netlink {
         Ok(Netlink { socket, changes: Cell::new(0) })
     }
 
-    fn for_changes(self) -> io::Result<Netlink> {
+    fn enlarge_send_buffer(self) -> io::Result<Netlink> {
         set_socket_send_buffer_size_force(&self.socket, SEND_BUFFER)
             .map_err(|error| io::Error::other(format!("netlink: {error}: the agent needs the capability NET_ADMIN")))?;
         Ok(self)
@@ -95,10 +95,10 @@ impl Netlink {
     pub fn request(&self, purpose: impl Into<String>, flags: u16, message: impl NetlinkSerializable) -> io::Result<()> {
         let mut requests = Requests::default();
         requests.push(purpose, flags, message);
-        self.change(&requests)
+        self.send_changes(&requests)
     }
 
-    pub fn change(&self, requests: &Requests) -> io::Result<()> {
+    pub fn send_changes(&self, requests: &Requests) -> io::Result<()> {
         self.send(requests, |_| {}).inspect(|()| self.changes.update(|count| count + 1))
     }
 
@@ -121,23 +121,23 @@ impl Netlink {
 
     /// Returns the first error. All replies are still read, so that none is mistaken for that of a later request.
     pub fn send(&self, requests: &Requests, mut answer: impl FnMut(&[u8])) -> io::Result<()> {
-        self.socket.send(&requests.bytes, 0).map_err(|error| requests.failed(0, &error))?;
-        let (mut result, mut datagram) = (Ok(()), Vec::with_capacity(DATAGRAM));
+        self.socket.send(&requests.bytes, 0).map_err(|error| requests.annotate_error(0, &error))?;
+        let (mut result, mut datagram) = (Ok(()), Vec::with_capacity(DATAGRAM_MAX));
         loop {
             datagram.clear();
             match self.socket.recv(&mut datagram, 0) {
                 Ok(_) => {}
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return result,
                 // The socket reports such an error once.
-                Err(error) => result = result.and(Err(requests.failed(0, &error))),
+                Err(error) => result = result.and(Err(requests.annotate_error(0, &error))),
             }
-            result = result.and(requests.answers(&datagram, &mut answer));
+            result = result.and(requests.parse_replies(&datagram, &mut answer));
         }
     }
 }
 
 /// Maps `NotFound` to the default value.
-pub fn or_missing<T: Default>(result: io::Result<T>) -> io::Result<T> {
+pub fn ignore_not_found<T: Default>(result: io::Result<T>) -> io::Result<T> {
     result.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(T::default()) } else { Err(error) })
 }
 
@@ -147,11 +147,11 @@ pub struct Attributes<'a>(pub &'a [u8]);
 
 impl<'a> Attributes<'a> {
     /// The attributes of a netfilter message, which follow its `struct nfgenmsg`.
-    pub fn of_netfilter(payload: &'a [u8]) -> Attributes<'a> {
+    pub fn from_netfilter(payload: &'a [u8]) -> Attributes<'a> {
         Attributes(payload.get(4..).unwrap_or_default())
     }
 
-    pub fn all(self) -> impl Iterator<Item = (u16, Attributes<'a>)> {
+    pub fn entries(self) -> impl Iterator<Item = (u16, Attributes<'a>)> {
         NlasIterator::new(self.0).map_while(Result::ok).map(|attribute| {
             let (kind, length) = (attribute.kind(), usize::from(attribute.length()));
             (kind, Attributes(&attribute.into_inner()[4..length]))
@@ -159,19 +159,19 @@ impl<'a> Attributes<'a> {
     }
 
     pub fn get(self, kind: u16) -> Option<Attributes<'a>> {
-        self.all().find(|(found, _)| *found == kind).map(|(_, value)| value)
+        self.entries().find(|(found, _)| *found == kind).map(|(_, value)| value)
     }
 
-    pub fn array<const N: usize>(self, kind: u16) -> Option<[u8; N]> {
+    pub fn get_array<const N: usize>(self, kind: u16) -> Option<[u8; N]> {
         self.get(kind)?.0.try_into().ok()
     }
 
-    pub fn text(self, kind: u16) -> Option<String> {
+    pub fn get_string(self, kind: u16) -> Option<String> {
         Some(String::from_utf8_lossy(self.get(kind)?.0).trim_end_matches('\0').to_owned())
     }
 }
 
-pub fn encoded(attributes: &[impl Nla]) -> Vec<u8> {
+pub fn encode_attributes(attributes: &[impl Nla]) -> Vec<u8> {
     let mut bytes = vec![0; attributes.buffer_len()];
     attributes.emit(&mut bytes);
     bytes
@@ -182,6 +182,6 @@ pub fn attribute(kind: u16, value: impl Into<Vec<u8>>) -> DefaultNla {
     DefaultNla::new(kind, value.into())
 }
 
-pub fn nested(kind: u16, attributes: &[DefaultNla]) -> DefaultNla {
-    attribute(kind | NLA_F_NESTED, encoded(attributes))
+pub fn nested_attribute(kind: u16, attributes: &[DefaultNla]) -> DefaultNla {
+    attribute(kind | NLA_F_NESTED, encode_attributes(attributes))
 }

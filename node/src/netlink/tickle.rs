@@ -15,25 +15,27 @@ use super::ip::Family;
 const HOP_LIMIT: u8 = 64;
 
 /// Sends a tickle ACK to the client of each TCP connection, with its server as the source. Returns the first error.
-pub fn clients(connections: &[Connection]) -> io::Result<()> {
+pub fn send_to_clients(connections: &[Connection]) -> io::Result<()> {
     let mut result = Ok(());
     for family in Family::BOTH {
-        let mut of_family = connections.iter().filter(|it| Family::of(it.client.ip()) == family).peekable();
+        let mut of_family = connections.iter().filter(|it| Family::from_address(it.client.ip()) == family).peekable();
         if of_family.peek().is_none() {
             continue;
         }
         let domain = family.pick(AddressFamily::INET, AddressFamily::INET6);
         let socket = socket_with(domain, SocketType::RAW, SocketFlags::CLOEXEC, Some(ipproto::RAW))?;
         for connection in of_family {
-            let (packet, to) =
-                (packet(connection.asked, connection.client)?, SocketAddr::new(connection.client.ip(), 0));
+            let (packet, to) = (
+                build_tickle_ack(connection.original_destination, connection.client)?,
+                SocketAddr::new(connection.client.ip(), 0),
+            );
             result = result.and(sendto(&socket, &packet, SendFlags::DONTWAIT, &to).map(drop));
         }
     }
     Ok(result?)
 }
 
-fn packet(from: SocketAddr, to: SocketAddr) -> io::Result<Vec<u8>> {
+fn build_tickle_ack(from: SocketAddr, to: SocketAddr) -> io::Result<Vec<u8>> {
     let ip = match (from, to) {
         (SocketAddr::V4(from), SocketAddr::V4(to)) => {
             PacketBuilder::ipv4(from.ip().octets(), to.ip().octets(), HOP_LIMIT)

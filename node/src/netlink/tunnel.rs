@@ -30,7 +30,7 @@ pub fn next_hop(family: Family) -> IpAddr {
 }
 
 /// The MAC address of a Node's end. All releases must agree on it.
-pub fn mac(node: &str) -> Mac {
+pub fn mac_for_node(node: &str) -> Mac {
     let [_, _, mut mac @ ..] = xxhash_rust::xxh3::xxh3_64(node.as_bytes()).to_be_bytes();
     // It is unicast, and locally administered.
     mac[0] = mac[0] & !1 | 2;
@@ -48,7 +48,7 @@ pub struct Tunnel {
 
 impl Tunnel {
     /// Creates or updates the link, and returns its index. `network` is read again if the link is new.
-    pub fn put(&self, netlink: &Netlink, network: &mut Network) -> io::Result<u32> {
+    pub fn reconcile(&self, netlink: &Netlink, network: &mut Network) -> io::Result<u32> {
         // The kernel cannot change these settings, so the alias records them.
         let alias = format!("VNI {} on port {} of {}", self.vni, self.port, self.local);
         if !network.links.values().any(|it| it.name == NAME && it.alias == alias && it.mac == Some(self.mac)) {
@@ -92,7 +92,7 @@ impl Tunnel {
         let present = netlink.dump("listing the tunnel's peers", GetNeighbour(all.clone()), |payload| {
             NeighbourHeader::parse(payload).ok().filter(|header| header.ifindex == link)?;
             let attributes = Attributes(payload.get(12..)?);
-            Some((attributes.array(NDA_LLADDR)?, from_octets(attributes.get(NDA_DST)?.0)?))
+            Some((attributes.get_array(NDA_LLADDR)?, from_octets(attributes.get(NDA_DST)?.0)?))
         })?;
         let present = BTreeSet::from_iter(present);
         let message = |(mac, address): &(Mac, IpAddr)| {

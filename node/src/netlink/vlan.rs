@@ -12,12 +12,12 @@ use super::network::{Link, Network, Vlan};
 use super::socket::Netlink;
 
 /// Calico's IP autodetection skips a name that begins with `veth`.
-fn own_name(id: u16) -> String {
+fn agent_link_name(id: u16) -> String {
     format!("veth-hf.{id}")
 }
 
-pub fn is_ours(link: &Link) -> bool {
-    link.vlan.is_some_and(|vlan| link.name == own_name(vlan.id))
+pub fn is_agent_link(link: &Link) -> bool {
+    link.vlan.is_some_and(|vlan| link.name == agent_link_name(vlan.id))
 }
 
 /// The links in a VLAN. For a port of a bridge, that is the bridge.
@@ -44,16 +44,16 @@ pub fn reconcile_links(
     trunk: Option<u32>,
     wanted: &BTreeSet<u16>,
 ) -> io::Result<BTreeMap<u16, io::Error>> {
-    let theirs = network.links.values().filter(|link| !is_ours(link)).filter_map(|link| Some(link.vlan?.id));
+    let theirs = network.links.values().filter(|link| !is_agent_link(link)).filter_map(|link| Some(link.vlan?.id));
     let (needed, changes) = (wanted - &theirs.collect(), netlink.changes());
     let is_needed = |vlan: Vlan| needed.contains(&vlan.id) && trunk.is_none_or(|it| it == vlan.trunk);
     let (kept, unwanted): (Vec<_>, Vec<_>) =
-        network.links.values().filter(|link| is_ours(link)).partition(|link| link.vlan.is_some_and(is_needed));
+        network.links.values().filter(|link| is_agent_link(link)).partition(|link| link.vlan.is_some_and(is_needed));
     for Link { name, .. } in unwanted {
         netlink.request(format!("removing {name}"), 0, DelLink(link_message(name, [])))?;
     }
     let put = |id: u16| {
-        let name = own_name(id);
+        let name = agent_link_name(id);
         match kept.iter().find(|link| link.name == name) {
             Some(link) if link.flags.contains(LinkFlags::Up) && has_loose_rp_filter(&name) => return Ok(()),
             Some(_) => {}
@@ -74,8 +74,8 @@ pub fn reconcile_links(
 fn create_link(netlink: &Netlink, id: u16, trunk: Option<u32>) -> io::Result<()> {
     let trunk = trunk.ok_or_else(|| io::Error::other("no interface to tag: name one in --egress-interface"))?;
     let info = vec![LinkInfo::Kind(InfoKind::Vlan), LinkInfo::Data(InfoData::Vlan(vec![InfoVlan::Id(id)]))];
-    let message = link_message(&own_name(id), [LinkAttribute::Link(trunk), LinkAttribute::LinkInfo(info)]);
-    match netlink.request(format!("creating {}", own_name(id)), NLM_F_CREATE | NLM_F_EXCL, NewLink(message)) {
+    let message = link_message(&agent_link_name(id), [LinkAttribute::Link(trunk), LinkAttribute::LinkInfo(info)]);
+    match netlink.request(format!("creating {}", agent_link_name(id)), NLM_F_CREATE | NLM_F_EXCL, NewLink(message)) {
         Err(error) if error.kind() == ErrorKind::Unsupported => {
             Err(io::Error::other(format!("{error}: run `modprobe 8021q`")))
         }

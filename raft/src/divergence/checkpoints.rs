@@ -7,15 +7,15 @@ use parking_lot::Mutex;
 
 /// A checkpoint is kept at every index that is a multiple of this. Busy replicas are seldom at the same index, so they
 /// are compared at these.
-const EVERY: u64 = 64;
+const CHECKPOINT_INTERVAL: u64 = 64;
 /// The number of periodic checkpoints kept. A replica that lags further is compared later.
-const KEPT: usize = 64;
+const CHECKPOINTS_MAX: usize = 64;
 
 #[derive(Debug, Default)]
-pub(crate) struct Checkpoints(Mutex<Kept>);
+pub(crate) struct Checkpoints(Mutex<CheckpointBuffer>);
 
 #[derive(Debug, Default)]
-struct Kept {
+struct CheckpointBuffer {
     /// The periodic checkpoints, oldest first.
     regular: VecDeque<Checkpoint>,
     /// The checkpoint of the newest entry, at which an idle cluster is compared.
@@ -32,11 +32,11 @@ struct Checkpoint {
 
 impl Checkpoints {
     /// Records the ledger's digest and its per-kind parts after an entry was applied.
-    pub(crate) fn applied(&self, index: u64, digest: u128, kinds: KindDigests) {
+    pub(crate) fn record(&self, index: u64, digest: u128, kinds: KindDigests) {
         let checkpoint = Checkpoint { index, digest, kinds };
         let mut kept = self.0.lock();
-        if index.is_multiple_of(EVERY) {
-            if kept.regular.len() == KEPT {
+        if index.is_multiple_of(CHECKPOINT_INTERVAL) {
+            if kept.regular.len() == CHECKPOINTS_MAX {
                 kept.regular.pop_front();
             }
             kept.regular.push_back(checkpoint.clone());
@@ -44,18 +44,18 @@ impl Checkpoints {
         kept.newest = Some(checkpoint);
     }
 
-    pub(crate) fn all(&self) -> BTreeMap<u64, u128> {
+    pub(crate) fn digests_by_index(&self) -> BTreeMap<u64, u128> {
         self.0.lock().iter().map(|checkpoint| (checkpoint.index, checkpoint.digest)).collect()
     }
 
-    pub(super) fn at(&self, index: u64) -> Option<(u128, KindDigests)> {
+    pub(super) fn digest_at(&self, index: u64) -> Option<(u128, KindDigests)> {
         let kept = self.0.lock();
         let found = kept.iter().find(|checkpoint| checkpoint.index == index)?;
         Some((found.digest, found.kinds.clone()))
     }
 }
 
-impl Kept {
+impl CheckpointBuffer {
     fn iter(&self) -> impl Iterator<Item = &Checkpoint> {
         self.newest.iter().chain(self.regular.iter().rev())
     }
@@ -68,14 +68,14 @@ mod tests {
     #[test]
     fn the_newest_digest_and_those_at_the_last_regular_entries_are_kept() {
         let checkpoints = Checkpoints::default();
-        let last = EVERY * 100 - 1;
+        let last = CHECKPOINT_INTERVAL * 100 - 1;
         for index in 0..=last {
-            checkpoints.applied(index, u128::from(index), KindDigests::default());
+            checkpoints.record(index, u128::from(index), KindDigests::default());
         }
-        let mut all: Vec<u64> = checkpoints.all().into_keys().collect();
+        let mut all: Vec<u64> = checkpoints.digests_by_index().into_keys().collect();
         assert_eq!(all.pop(), Some(last));
-        assert_eq!((all.len(), all.pop()), (KEPT, Some(EVERY * 99)));
-        assert_eq!(checkpoints.at(last).map(|(digest, _)| digest), Some(u128::from(last)));
-        assert_eq!(checkpoints.at(last - 1), None);
+        assert_eq!((all.len(), all.pop()), (CHECKPOINTS_MAX, Some(CHECKPOINT_INTERVAL * 99)));
+        assert_eq!(checkpoints.digest_at(last).map(|(digest, _)| digest), Some(u128::from(last)));
+        assert_eq!(checkpoints.digest_at(last - 1), None);
     }
 }

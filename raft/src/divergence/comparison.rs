@@ -13,8 +13,8 @@ use parking_lot::Mutex;
 
 use super::checkpoints::Checkpoints;
 use super::error::CompareError;
-use super::marks::KEPT;
-use super::rows::{RowSurvey, before};
+use super::marks::MARK_TTL;
+use super::rows::{RowComparer, with_deadline};
 use crate::error::Error;
 use crate::lifecycle::Lifecycle;
 use crate::network::members::Members;
@@ -25,12 +25,12 @@ use crate::time::deadline::millis_until;
 use crate::types::NodeId;
 
 /// How long a diverged replica may keep running, so that the differing rows can be identified.
-const NAMING: Duration = Duration::from_secs(10);
+const ROW_DIFF_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Compares the members' ledgers on the leader, and the local ledger with the digest that a leader sends.
-pub(crate) struct Comparison {
+pub(crate) struct DivergenceDetector {
     pub(crate) checkpoints: Arc<Checkpoints>,
-    pub(crate) rows: RowSurvey,
+    pub(crate) rows: RowComparer,
     /// The members known to have diverged, each with a description of the differing rows if there is one.
     pub(crate) diverged: Mutex<BTreeMap<NodeId, Option<String>>>,
     pub(crate) members: Members,
@@ -45,43 +45,47 @@ pub(crate) struct Comparison {
     pub(crate) timeout: Duration,
 }
 
-impl Comparison {
+impl DivergenceDetector {
     /// Compares the digests of all voters, and notifies each one that differs from the majority. A voter that did not
     /// answer has no digests. `voters` is empty on a follower.
-    pub(crate) async fn compare(&self, voters: &BTreeMap<NodeId, BTreeMap<u64, u128>>) {
-        self.rows.marks.expire();
+    pub(crate) async fn compare_digests(&self, voters: &BTreeMap<NodeId, BTreeMap<u64, u128>>) {
+        self.rows.marks.drop_expired();
         if voters.is_empty() {
             // Only a leader compares rows, so nothing else would ever clear these.
             self.telemetry.metrics.rows_disputed.set(0);
             self.telemetry.metrics.comparisons_failed.set(0);
         }
         // A diverged leader stops only now, so that the caller of the comparison gets its response first.
-        if let Some(what) = self.difference(self.node) {
-            return self.stop(what);
+        if let Some(what) = self.known_row_difference(self.node) {
+            return self.stop_as_diverged(what);
         }
-        let Some((index, digest, differing)) = differing(voters) else { return };
+        let Some((index, digest, differing)) = find_diverged_voters(voters) else { return };
         // The newest digest is kept only until the next entry. Later rounds compare others.
-        let Some((own, kinds)) = self.checkpoints.at(index) else { return };
+        let Some((own, kinds)) = self.checkpoints.digest_at(index) else { return };
         // This replica knows the parts of the majority's digest only if it belongs to the majority.
         let kinds = if own == digest { kinds } else { KindDigests::default() };
         if differing.iter().any(|node| !self.has_diverged(*node)) {
-            self.compare_rows_within(NAMING).await;
+            self.compare_rows_within(ROW_DIFF_TIMEOUT).await;
             if self.rows.leadership.term().is_none() {
                 // The next leader finds the difference, too, and can name the rows.
                 return;
             }
         }
         for node in differing {
-            self.announce(node, "").await;
+            self.broadcast_divergence(node, "").await;
             let rows = self.diverged.lock().entry(node).or_default().clone();
             if node != self.node {
-                let (digest, kinds) = (wire::digest(digest), wire::kind_digests(&kinds));
+                let (digest, kinds) = (wire::encode_digest(digest), wire::encode_kind_digests(&kinds));
                 let rows = rows.unwrap_or_default();
-                self.tell(node, pb::DiffersRequest { route: None, index, digest, kinds, rows, other: None }).await;
+                self.notify_diverged_member(
+                    node,
+                    pb::DiffersRequest { route: None, index, digest, kinds, rows, other: None },
+                )
+                .await;
             } else if let Some(what) = rows {
-                self.stop(what);
+                self.stop_as_diverged(what);
             } else {
-                self.check_own(index, digest, &kinds);
+                self.verify_own_digest(index, digest, &kinds);
             }
         }
     }
@@ -89,28 +93,28 @@ impl Comparison {
     /// Compares the rows of all members as leader, and notifies each one that differs from the majority. A member that
     /// was stopped for that before is reported as it was then.
     pub(crate) async fn compare_rows(&self, deadline: Instant) -> Result<pb::CompareResponse, CompareError> {
-        let mut compared = self.rows.compare(deadline).await?;
+        let mut compared = self.rows.compare_members(deadline).await?;
         let metrics = &self.telemetry.metrics;
         if compared.has_majority {
             metrics.rows_disputed.set(0);
         }
-        if left_out(&compared).is_none() {
+        if describe_skipped_voter(&compared).is_none() {
             metrics.comparisons_failed.set(0);
         }
         for member in &mut compared.members {
             if member.unknown.is_some() {
-                member.difference = self.difference(member.node);
+                member.difference = self.known_row_difference(member.node);
             } else if let Some(rows) = member.difference.clone() {
                 tracing::error!(member = member.name, how = rows, "a replica's ledger rows have diverged");
                 if !compared.has_majority {
                     metrics.rows_disputed.set(1);
                     continue;
                 }
-                self.announce(member.node, &rows).await;
+                self.broadcast_divergence(member.node, &rows).await;
                 self.diverged.lock().insert(member.node, Some(rows.clone()));
                 if member.node != self.node {
                     let request = pb::DiffersRequest { index: compared.index, rows, ..pb::DiffersRequest::default() };
-                    self.tell(member.node, request).await;
+                    self.notify_diverged_member(member.node, request).await;
                 }
             }
         }
@@ -118,12 +122,12 @@ impl Comparison {
     }
 
     /// Runs the row comparison locally on the leader, or forwards it there.
-    pub(crate) async fn ask_leader(&self, deadline: Instant) -> Result<pb::CompareResponse, CompareError> {
-        let Some((node, leader)) = self.members.other_leader() else { return self.compare_rows(deadline).await };
-        let mut client = self.peers.messages(&leader.address)?;
-        let request = pb::CompareRequest { route: Some(self.peers.route(node)), timeout_ms: millis_until(deadline) };
+    pub(crate) async fn compare_rows_on_leader(&self, deadline: Instant) -> Result<pb::CompareResponse, CompareError> {
+        let Some((node, leader)) = self.members.remote_leader() else { return self.compare_rows(deadline).await };
+        let mut client = self.peers.message_client(&leader.address)?;
+        let request = pb::CompareRequest { route: Some(self.peers.route_to(node)), timeout_ms: millis_until(deadline) };
         let answer = async { client.compare(request).await.map_err(CompareError::Call) };
-        Ok(before(deadline, answer).await?.into_inner())
+        Ok(with_deadline(deadline, answer).await?.into_inner())
     }
 
     /// Periodically checks the local ledger's invariants and, on the leader, compares all members' rows.
@@ -131,7 +135,7 @@ impl Comparison {
         loop {
             tokio::time::sleep(every.mul_f64(rand::random_range(0.75..1.25))).await;
             if self.rows.leadership.term().is_some() {
-                self.compare_rows_within(KEPT).await;
+                self.compare_rows_within(MARK_TTL).await;
             }
             let store = store.clone();
             let checked = tokio::task::spawn_blocking(move || store.check()).await;
@@ -150,33 +154,35 @@ impl Comparison {
 
     /// Notifies the other members of a newly diverged one. That member stops and cannot report it, and it may be this
     /// leader.
-    async fn announce(&self, differing: NodeId, rows: &str) {
+    async fn broadcast_divergence(&self, differing: NodeId, rows: &str) {
         if self.has_diverged(differing) {
             return;
         }
-        let mut told = Vec::new();
+        let mut notifications = Vec::new();
         for (node, member, _) in self.members.all() {
             if ![self.node, differing].contains(&node)
-                && let Ok(mut client) = self.peers.messages(&member.address)
+                && let Ok(mut client) = self.peers.message_client(&member.address)
             {
-                let (route, rows) = (Some(self.peers.route(node)), rows.to_owned());
+                let (route, rows) = (Some(self.peers.route_to(node)), rows.to_owned());
                 let request =
                     pb::DiffersRequest { route, rows, other: Some(differing), ..pb::DiffersRequest::default() };
-                told.push(async move { client.differs(request).await });
+                notifications.push(async move { client.differs(request).await });
             }
         }
-        drop(tokio::time::timeout(self.timeout, join_all(told)).await);
+        drop(tokio::time::timeout(self.timeout, join_all(notifications)).await);
     }
 
     /// Records that the leader has found another member to have diverged. `rows` describes the difference, or is empty.
-    pub(crate) fn note_diverged(&self, node: NodeId, rows: String) {
+    pub(crate) fn record_divergence(&self, node: NodeId, rows: String) {
         self.diverged.lock().entry(node).or_insert((!rows.is_empty()).then_some(rows));
     }
 
     /// Compares this replica's ledger with the majority's digest at an entry, and stops if they differ. `kinds` are
     /// the parts of the majority's digest, or empty if they are not known.
-    pub(crate) fn check_own(&self, index: u64, majority: u128, kinds: &KindDigests) {
-        let Some((own, own_kinds)) = self.checkpoints.at(index).filter(|(own, _)| *own != majority) else { return };
+    pub(crate) fn verify_own_digest(&self, index: u64, majority: u128, kinds: &KindDigests) {
+        let Some((own, own_kinds)) = self.checkpoints.digest_at(index).filter(|(own, _)| *own != majority) else {
+            return;
+        };
         let differing = own_kinds.differing(kinds);
         let rows = if kinds.sums().next().is_none() || differing.is_empty() {
             String::new()
@@ -185,49 +191,51 @@ impl Comparison {
         };
         let what =
             format!("at entry {index} the ledger has digest {own:032x}, but the majority has {majority:032x}{rows}");
-        self.stop(what);
+        self.stop_as_diverged(what);
     }
 
     /// Stops this replica, and writes the marker that prevents a restart.
-    pub(crate) fn stop(&self, what: String) {
+    pub(crate) fn stop_as_diverged(&self, what: String) {
         if let Err(error) = Marker::Diverged.write(&self.data_dir, &what) {
             tracing::error!(%error, "cannot write the `diverged` marker; nothing prevents a restart");
         }
-        self.lifecycle.fail(&Error::Diverged { path: self.data_dir.clone(), what, name: self.name.clone() });
+        self.lifecycle.report_fatal(&Error::Diverged { path: self.data_dir.clone(), what, name: self.name.clone() });
     }
 
     async fn compare_rows_within(&self, time: Duration) {
         let compared = self.compare_rows(Instant::now() + time).await;
-        if let Some(why) = compared.map_or_else(|error| Some(error.to_string()), |compared| left_out(&compared)) {
+        if let Some(why) =
+            compared.map_or_else(|error| Some(error.to_string()), |compared| describe_skipped_voter(&compared))
+        {
             self.telemetry.metrics.comparisons_failed.inc();
             tracing::warn!(why, "failed to compare the members' ledger rows");
         }
     }
 
-    async fn tell(&self, node: NodeId, request: pb::DiffersRequest) {
+    async fn notify_diverged_member(&self, node: NodeId, request: pb::DiffersRequest) {
         let Some(member) = self.members.get(node) else { return };
         let index = request.index;
         tracing::error!(member = member.name, index, "a replica's ledger has diverged from the majority");
-        let Ok(mut client) = self.peers.messages(&member.address) else { return };
-        let request = pb::DiffersRequest { route: Some(self.peers.route(node)), ..request };
+        let Ok(mut client) = self.peers.message_client(&member.address) else { return };
+        let request = pb::DiffersRequest { route: Some(self.peers.route_to(node)), ..request };
         // A replica that does not answer is notified again by the next comparison.
         drop(tokio::time::timeout(self.timeout, client.differs(request)).await);
     }
 
-    fn difference(&self, node: NodeId) -> Option<String> {
+    fn known_row_difference(&self, node: NodeId) -> Option<String> {
         self.diverged.lock().get(&node)?.clone()
     }
 }
 
 /// Names a voter that was not compared, and says why.
-fn left_out(compared: &pb::CompareResponse) -> Option<String> {
+fn describe_skipped_voter(compared: &pb::CompareResponse) -> Option<String> {
     let mut voters = compared.members.iter().filter(|member| member.voter);
     voters.find_map(|member| Some(format!("{}: {}", member.name, member.unknown.as_ref()?)))
 }
 
 /// The newest entry at which more than half of the voters have the same digest, that digest, and the voters that have
 /// another one there.
-fn differing(voters: &BTreeMap<NodeId, BTreeMap<u64, u128>>) -> Option<(u64, u128, Vec<NodeId>)> {
+fn find_diverged_voters(voters: &BTreeMap<NodeId, BTreeMap<u64, u128>>) -> Option<(u64, u128, Vec<NodeId>)> {
     let mut counts: BTreeMap<u64, BTreeMap<u128, usize>> = BTreeMap::new();
     for (index, digest) in voters.values().flatten() {
         *counts.entry(*index).or_default().entry(*digest).or_default() += 1;
@@ -240,7 +248,7 @@ fn differing(voters: &BTreeMap<NodeId, BTreeMap<u64, u128>>) -> Option<(u64, u12
     Some((index, digest, differing.map(|(node, _)| *node).collect()))
 }
 
-pub(crate) fn refuse_diverged(data_dir: &Path, name: &str) -> Result<(), Error> {
+pub(crate) fn ensure_not_diverged(data_dir: &Path, name: &str) -> Result<(), Error> {
     match Marker::Diverged.read(data_dir)? {
         Some(what) => Err(Error::Diverged { path: data_dir.to_owned(), what, name: name.to_owned() }),
         None => Ok(()),
@@ -254,7 +262,7 @@ mod tests {
     #[test]
     fn only_a_replica_that_differs_from_a_majority_of_all_voters_is_named() {
         let differing = |voters: &[(NodeId, &[(u64, u128)])]| {
-            differing(&voters.iter().map(|(node, own)| (*node, own.iter().copied().collect())).collect())
+            find_diverged_voters(&voters.iter().map(|(node, own)| (*node, own.iter().copied().collect())).collect())
         };
         assert_eq!(differing(&[(1, &[(64, 7)]), (2, &[(64, 7)]), (3, &[(64, 7)])]), Some((64, 7, vec![])));
         assert_eq!(differing(&[(1, &[(64, 7)]), (2, &[(64, 8)]), (3, &[(64, 7)])]), Some((64, 7, vec![2])));

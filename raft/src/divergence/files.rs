@@ -18,15 +18,15 @@ pub(crate) struct FileCheck {
     pub(crate) disk_watermark: u64,
     pub(crate) lifecycle: Lifecycle,
     /// The mean time between two checks.
-    pub(crate) every: Duration,
+    pub(crate) interval: Duration,
 }
 
 impl FileCheck {
     pub(crate) async fn run(self) {
         loop {
             // Jitter keeps replicas that started together from loading their disks at the same time.
-            tokio::time::sleep(self.every.mul_f64(rand::random_range(0.75..1.25))).await;
-            if !self.has_room() {
+            tokio::time::sleep(self.interval.mul_f64(rand::random_range(0.75..1.25))).await;
+            if !self.has_room_for_copy() {
                 tracing::warn!("skipping the ledger file check: not enough disk space for a copy");
                 continue;
             }
@@ -34,7 +34,7 @@ impl FileCheck {
             let checked = tokio::task::spawn_blocking(move || {
                 let checked = store.check_files();
                 if let Err(why @ StoreError::Rotten { .. }) = &checked
-                    && let Err(error) = store.condemn(why)
+                    && let Err(error) = store.mark_corrupt(why)
                 {
                     tracing::error!(%error, "cannot mark the store as damaged; the next start may reuse it");
                 }
@@ -44,7 +44,7 @@ impl FileCheck {
                 Ok(Ok(())) => tracing::debug!("the ledger file check passed"),
                 Ok(Err(rotten @ StoreError::Rotten { .. })) => {
                     let dir = self.store.dir().to_owned();
-                    return self.lifecycle.fail(&Error::Rotten { dir, why: rotten.to_string() });
+                    return self.lifecycle.report_fatal(&Error::Rotten { dir, why: rotten.to_string() });
                 }
                 Ok(Err(error)) => tracing::warn!(%error, "failed to check the ledger files"),
                 Err(panicked) => tracing::warn!(%panicked, "failed to check the ledger files"),
@@ -52,8 +52,8 @@ impl FileCheck {
         }
     }
 
-    fn has_room(&self) -> bool {
+    fn has_room_for_copy(&self) -> bool {
         let wanted = self.store.disk_bytes().map_or(u64::MAX, |bytes| bytes.saturating_add(self.disk_watermark));
-        self.disk.free().is_some_and(|free| free >= wanted)
+        self.disk.free_bytes().is_some_and(|free| free >= wanted)
     }
 }

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use super::error::CompareError;
 
 /// How long the rows of a mark stay available, and in memory.
-pub(super) const KEPT: Duration = Duration::from_mins(1);
+pub(super) const MARK_TTL: Duration = Duration::from_mins(1);
 
 type Rows = Result<Arc<RowDigests>, Arc<StoreError>>;
 /// Rows are read on first request, so a mark that is applied again after a restart costs nothing.
@@ -31,14 +31,14 @@ struct Mark {
 
 impl Marks {
     /// Records an applied mark, with a scan of the ledger as of that entry.
-    pub(crate) fn applied(&self, index: u64, scan: SnapshotScan) {
+    pub(crate) fn record(&self, index: u64, scan: SnapshotScan) {
         let read = move || RowDigests::read(scan).map(Arc::new).map_err(Arc::new);
         *self.latest.lock() =
             Some(Mark { index, applied: Instant::now(), rows: Arc::new(LazyRows::new(Box::new(read))) });
     }
 
     /// The rows at an applied mark.
-    pub(super) async fn rows(&self, index: u64) -> Result<Arc<RowDigests>, CompareError> {
+    pub(super) async fn rows_at(&self, index: u64) -> Result<Arc<RowDigests>, CompareError> {
         let turn = self.reading.clone().lock_owned().await;
         let rows = self.latest.lock().as_ref().filter(|mark| mark.index == index).map(|mark| mark.rows.clone());
         let rows = rows.ok_or(CompareError::MarkExpired { index })?;
@@ -50,7 +50,7 @@ impl Marks {
         read.await?.map_err(CompareError::Store)
     }
 
-    pub(super) fn expire(&self) {
-        self.latest.lock().take_if(|mark| mark.applied.elapsed() > KEPT);
+    pub(super) fn drop_expired(&self) {
+        self.latest.lock().take_if(|mark| mark.applied.elapsed() > MARK_TTL);
     }
 }

@@ -20,7 +20,7 @@ mod marks;
 mod rows;
 
 pub(crate) use checkpoints::Checkpoints;
-pub(crate) use comparison::{Comparison, refuse_diverged};
+pub(crate) use comparison::{DivergenceDetector, ensure_not_diverged};
 pub(crate) use files::FileCheck;
 pub(crate) use marks::Marks;
-pub(crate) use rows::RowSurvey;
+pub(crate) use rows::RowComparer;

@@ -11,7 +11,7 @@ pub(crate) struct LeaderContact {
     /// The process clock's initial value and start time. The value is random, so that a reading which a leader received
     /// from a previous process maps to no time in this one.
     clock: (u64, Instant),
-    known: Mutex<Known>,
+    known: Mutex<ContactState>,
 }
 
 impl Default for LeaderContact {
@@ -21,14 +21,14 @@ impl Default for LeaderContact {
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct ContactState {
     /// When this replica last acknowledged a leader's append.
-    followed: Option<Instant>,
+    last_contact: Option<Instant>,
     leader_time: Option<LeaderTime>,
     /// Every write that was acknowledged before this time is known to be applied locally.
-    up_to_date: Option<Instant>,
+    fresh_as_of: Option<Instant>,
     /// An index that is not applied locally yet, and the value that `fresh_as_of` gets once it is.
-    missing: Option<(u64, Instant)>,
+    awaited_entry: Option<(u64, Instant)>,
 }
 
 /// A sample of the leader's clock: its reading when an append was sent, and the local time of receipt.
@@ -46,34 +46,35 @@ pub(crate) struct LeaderTime {
 }
 
 /// How long a clock sample is preferred to later ones with a higher latency. This is bounded because clocks drift.
-const PREFERRED: Duration = Duration::from_secs(2);
+const CLOCK_SAMPLE_TTL: Duration = Duration::from_secs(2);
 
 impl LeaderTime {
     /// A lower bound for the leader's clock at `deadline`.
-    pub(crate) fn at(&self, deadline: Instant) -> u64 {
+    pub(crate) fn leader_millis_at(&self, deadline: Instant) -> u64 {
         self.millis.saturating_add(millis(deadline.saturating_duration_since(self.received)))
     }
 
     /// A sample is better if its term is later, its latency is lower, or the known one has expired.
-    fn replaces(&self, known: &LeaderTime) -> bool {
-        let is_better = self.millis >= known.at(self.received) || self.received >= known.received + PREFERRED;
+    fn is_better_than(&self, known: &LeaderTime) -> bool {
+        let is_better =
+            self.millis >= known.leader_millis_at(self.received) || self.received >= known.received + CLOCK_SAMPLE_TTL;
         self.term > known.term || (self.term == known.term && is_better)
     }
 }
 
 impl LeaderContact {
-    pub(crate) fn follow(&self, now: Instant) {
-        self.known.lock().followed = Some(now);
+    pub(crate) fn record_contact(&self, now: Instant) {
+        self.known.lock().last_contact = Some(now);
     }
 
-    pub(crate) fn last_followed(&self) -> Option<Instant> {
-        self.known.lock().followed
+    pub(crate) fn last_contact(&self) -> Option<Instant> {
+        self.known.lock().last_contact
     }
 
     /// Records a sample of the leader's clock, unless a better one is known.
     pub(crate) fn set_leader_time(&self, leader_time: LeaderTime) {
         let mut known = self.known.lock();
-        if known.leader_time.is_none_or(|known| leader_time.replaces(&known)) {
+        if known.leader_time.is_none_or(|known| leader_time.is_better_than(&known)) {
             known.leader_time = Some(leader_time);
         }
     }
@@ -90,7 +91,7 @@ impl LeaderContact {
     }
 
     /// Converts a reading of the process clock to an instant; `None` if this process cannot have produced it.
-    fn time_of(&self, clock: u64) -> Option<Instant> {
+    fn clock_to_instant(&self, clock: u64) -> Option<Instant> {
         let (first, began) = self.clock;
         let time = began.checked_add(Duration::from_millis(clock.checked_sub(first)?))?;
         (time <= Instant::now()).then_some(time)
@@ -99,7 +100,7 @@ impl LeaderContact {
     /// Records that the leader had applied `index`, and so every acknowledged write, after the process clock read
     /// `answered`. `applied` is the last index applied locally.
     pub(crate) fn set_leader_applied(&self, index: u64, answered: u64, applied: Option<u64>) {
-        if let Some(since) = self.time_of(answered) {
+        if let Some(since) = self.clock_to_instant(answered) {
             self.known.lock().set_leader_applied(index, since, applied);
         }
     }
@@ -109,27 +110,27 @@ impl LeaderContact {
     pub(crate) fn staleness(&self, applied: Option<u64>, now: Instant) -> Option<Duration> {
         let mut known = self.known.lock();
         known.set_applied(applied);
-        known.up_to_date.map(|since| now.saturating_duration_since(since))
+        known.fresh_as_of.map(|since| now.saturating_duration_since(since))
     }
 }
 
-impl Known {
+impl ContactState {
     fn set_leader_applied(&mut self, index: u64, since: Instant, applied: Option<u64>) {
         self.set_applied(applied);
         if Some(index) <= applied {
             // A delayed append must not move this back.
-            self.up_to_date = self.up_to_date.max(Some(since));
-        } else if self.missing.is_none() {
-            self.missing = Some((index, since));
+            self.fresh_as_of = self.fresh_as_of.max(Some(since));
+        } else if self.awaited_entry.is_none() {
+            self.awaited_entry = Some((index, since));
         }
     }
 
     fn set_applied(&mut self, applied: Option<u64>) {
-        if let Some((index, named)) = self.missing
+        if let Some((index, named)) = self.awaited_entry
             && applied >= Some(index)
         {
-            self.up_to_date = self.up_to_date.max(Some(named));
-            self.missing = None;
+            self.fresh_as_of = self.fresh_as_of.max(Some(named));
+            self.awaited_entry = None;
         }
     }
 }
@@ -144,7 +145,7 @@ mod tests {
         let at = |millis| start + Duration::from_millis(millis);
         let received = |term, millis, received| {
             contact.set_leader_time(LeaderTime { term, millis, received: at(received) });
-            contact.leader_time().expect("a time was received").at(at(10_000))
+            contact.leader_time().expect("a time was received").leader_millis_at(at(10_000))
         };
         assert_eq!(received(2, 500, 1_000), 9_500);
         assert_eq!(received(2, 600, 2_000), 9_500, "the second was longer on its way");
@@ -156,18 +157,18 @@ mod tests {
 
     #[test]
     fn staleness_counts_from_the_last_time_that_nothing_was_missing() {
-        let (mut known, start) = (Known::default(), Instant::now());
+        let (mut known, start) = (ContactState::default(), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
         known.set_leader_applied(5, at(1), Some(5));
-        assert_eq!(known.up_to_date, Some(at(1)));
+        assert_eq!(known.fresh_as_of, Some(at(1)));
         known.set_leader_applied(8, at(4), Some(5));
         known.set_leader_applied(9, at(5), Some(6));
         known.set_applied(Some(7));
-        assert_eq!(known.up_to_date, Some(at(1)), "8 is not applied");
+        assert_eq!(known.fresh_as_of, Some(at(1)), "8 is not applied");
         known.set_applied(Some(8));
-        assert_eq!(known.up_to_date, Some(at(4)), "8 was the last one at 4");
+        assert_eq!(known.fresh_as_of, Some(at(4)), "8 was the last one at 4");
         known.set_leader_applied(8, at(2), Some(8));
-        assert_eq!(known.up_to_date, Some(at(4)), "an append of 2 arrives late");
+        assert_eq!(known.fresh_as_of, Some(at(4)), "an append of 2 arrives late");
     }
 
     #[test]

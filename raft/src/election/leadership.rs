@@ -23,7 +23,7 @@ pub(crate) struct Leadership {
     /// How long a renewed lease lasts: the minimum election timeout.
     lease_time: Duration,
     /// How long a leader without a quorum may keep reaching followers before it pauses its heartbeats.
-    patience: Duration,
+    step_down_timeout: Duration,
     /// Publishes the term in which this replica leads.
     term: watch::Sender<Option<u64>>,
     transferring: AtomicBool,
@@ -33,14 +33,14 @@ impl Leadership {
     pub(crate) fn new(
         raft: Raft,
         lease: Arc<LeaderLease>,
-        (lease_time, patience): (Duration, Duration),
+        (lease_time, step_down_timeout): (Duration, Duration),
         term: watch::Sender<Option<u64>>,
     ) -> Leadership {
-        Leadership { raft, lease, lease_time, patience, term, transferring: AtomicBool::new(false) }
+        Leadership { raft, lease, lease_time, step_down_timeout, term, transferring: AtomicBool::new(false) }
     }
 
     /// The term in which this replica leads. Unlike [`Leadership::subscribe`], this ends with the lease even before
-    /// [`Leadership::watch`] has noticed.
+    /// [`Leadership::track_term`] has noticed.
     pub(crate) fn term(&self) -> Option<u64> {
         let term = (*self.term.borrow())?;
         self.lease_end(term).is_some_and(|end| Instant::now() < end).then_some(term)
@@ -53,15 +53,15 @@ impl Leadership {
 
     /// The time before which no other replica can be elected, if this one was elected in `term`.
     pub(crate) fn lease_end(&self, term: u64) -> Option<Instant> {
-        Some(self.lease_renewed(term)? + self.lease_time)
+        Some(self.lease_renewed_at(term)? + self.lease_time)
     }
 
-    /// When the lease for a term was last renewed; see [`LeaderLease::renewed`].
-    pub(crate) fn lease_renewed(&self, term: u64) -> Option<Instant> {
+    /// When the lease for a term was last renewed; see [`LeaderLease::renewed_at`].
+    pub(crate) fn lease_renewed_at(&self, term: u64) -> Option<Instant> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
         let membership = metrics.membership_config.membership();
-        self.lease.renewed(metrics.id, term, membership, Instant::now())
+        self.lease.renewed_at(metrics.id, term, membership, Instant::now())
     }
 
     /// Ends the lease for this term and all earlier ones; see [`LeaderLease::give_up`].
@@ -75,15 +75,15 @@ impl Leadership {
     }
 
     /// Returns `None` if a transfer is already in progress.
-    pub(crate) fn begin_transfer(&self) -> Option<Transferring<'_>> {
+    pub(crate) fn begin_transfer(&self) -> Option<LeadershipTransferGuard<'_>> {
         let is_first = !self.transferring.swap(true, Ordering::AcqRel);
         // Not `then_some`, which would always build the guard, and end the other transfer by dropping it.
-        is_first.then(|| Transferring(self))
+        is_first.then(|| LeadershipTransferGuard(self))
     }
 
     /// Keeps [`Leadership::term`] up to date, and reports a fatal error if openraft stops. This wakes when the leader
     /// changes and when the lease may have expired, but not at every entry.
-    pub(crate) async fn watch(
+    pub(crate) async fn track_term(
         self: Arc<Self>,
         mut applied: watch::Receiver<Applied>,
         heartbeat: Duration,
@@ -91,7 +91,7 @@ impl Leadership {
     ) {
         let mut server = self.raft.server_metrics();
         // The start of the period in which this replica is elected, has no lease, and still reaches some follower.
-        let mut in_the_way: Option<Instant> = None;
+        let mut blocking_since: Option<Instant> = None;
         loop {
             // openraft's leader id is the term and the replica.
             let elected = {
@@ -104,22 +104,22 @@ impl Leadership {
             let leads = term.filter(|_| lease_end.is_some_and(|end| Instant::now() < end));
             let now = Instant::now();
             let has_lease = |term| self.lease_end(term).is_some_and(|end| now < end);
-            let is_in_the_way = elected.is_some_and(|(term, _)| {
+            let is_blocking_election = elected.is_some_and(|(term, _)| {
                 !has_lease(term)
-                    && now.checked_sub(self.lease_time).is_some_and(|since| self.lease.is_heard(term, since))
+                    && now.checked_sub(self.lease_time).is_some_and(|since| self.lease.has_ack_since(term, since))
             });
-            let since = *in_the_way.get_or_insert(now);
-            if !is_in_the_way {
-                in_the_way = None;
+            let since = *blocking_since.get_or_insert(now);
+            if !is_blocking_election {
+                blocking_since = None;
             } else if let Some((term, _)) = elected
-                && now >= since + self.patience
+                && now >= since + self.step_down_timeout
             {
                 tracing::warn!("the leader has no quorum; pausing heartbeats so that another replica can be elected");
-                self.lease.fall_silent(term, now + self.patience * 2);
-                in_the_way = None;
+                self.lease.pause_appends(term, now + self.step_down_timeout * 2);
+                blocking_since = None;
             }
             // The lease may be renewed until it ends. After that, an acknowledgement may restore it at any time.
-            let look_again = match leads {
+            let next_check = match leads {
                 Some(_) => lease_end,
                 None => elected.map(|_| now + heartbeat),
             };
@@ -128,7 +128,7 @@ impl Leadership {
             let changed = tokio::select! {
                 changed = server.changed() => changed,
                 Ok(()) = applied.changed(), if waits_for_own_entry => Ok(()),
-                () = sleep_until(look_again) => Ok(()),
+                () = sleep_until(next_check) => Ok(()),
             };
             if changed.is_err() {
                 break;
@@ -136,7 +136,7 @@ impl Leadership {
         }
         if !lifecycle.is_stopping() {
             let state = self.raft.metrics().borrow().running_state.clone();
-            lifecycle.fail(&state.err().map_or_else(|| "Raft exited".to_owned(), |fatal| fatal.to_string()));
+            lifecycle.report_fatal(&state.err().map_or_else(|| "Raft exited".to_owned(), |fatal| fatal.to_string()));
         }
     }
 
@@ -161,20 +161,20 @@ async fn sleep_until(time: Option<Instant>) {
 }
 
 /// A leadership transfer in progress. It ends when this is dropped, even if the caller is cancelled.
-pub(crate) struct Transferring<'a>(&'a Leadership);
+pub(crate) struct LeadershipTransferGuard<'a>(&'a Leadership);
 
-impl Transferring<'_> {
+impl LeadershipTransferGuard<'_> {
     /// Steps down in this term and pauses appends, so that the voters' leader leases expire.
     ///
     /// The lease is not restored if the transfer fails, because the successor may still receive the `Elect` request.
     pub(crate) fn resign(&self, term: u64) {
         self.0.give_up_lease(term);
-        self.0.lease.fall_silent(term, Instant::now() + self.0.patience * 2);
+        self.0.lease.pause_appends(term, Instant::now() + self.0.step_down_timeout * 2);
         self.0.set_term(None, false);
     }
 }
 
-impl Drop for Transferring<'_> {
+impl Drop for LeadershipTransferGuard<'_> {
     fn drop(&mut self) {
         self.0.transferring.store(false, Ordering::Release);
     }

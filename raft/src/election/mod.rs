@@ -15,4 +15,4 @@ mod pre_vote;
 
 pub(crate) use leader_contact::{LeaderContact, LeaderTime};
 pub(crate) use leadership::Leadership;
-pub(crate) use pre_vote::{JUST_STARTED, PreVote};
+pub(crate) use pre_vote::{JUST_STARTED_REASON, PreVote};

@@ -23,7 +23,7 @@ use crate::network::{Peers, wire};
 use crate::types::{LogId, Member, NodeId, Raft};
 
 /// Why a replica refuses its vote when it has just started; see [`PreVote::has_just_started`].
-pub(crate) const JUST_STARTED: &str =
+pub(crate) const JUST_STARTED_REASON: &str =
     "the replica has just started, and does not vote until an earlier leader's lease has expired";
 
 /// Decides when this replica starts an election, and which candidates it would vote for.
@@ -42,13 +42,13 @@ pub(crate) struct PreVote {
     pub(crate) timings: Timings,
     pub(crate) started: Instant,
     /// Whether this replica had voted or stored an entry before it started.
-    pub(crate) was_in_group: bool,
+    pub(crate) has_prior_state: bool,
 }
 
 impl PreVote {
     /// Starts an election whenever no leader has been in contact for a random time between the minimum and the maximum
     /// election timeout, and a quorum grants the pre-vote.
-    pub(crate) async fn stand_when_due(self: Arc<Self>) {
+    pub(crate) async fn run_election_timer(self: Arc<Self>) {
         let mut server = self.raft.server_metrics();
         // The start of the current period without leader contact, and its timeout.
         let mut silent_since = Instant::now();
@@ -62,8 +62,8 @@ impl PreVote {
                 let voter_sets = server.membership_config.membership().get_joint_config().clone();
                 (server.state, server.vote.leader_id.node_id, voter_sets)
             };
-            let may_stand = state != ServerState::Leader && state != ServerState::Shutdown;
-            if !may_stand || !voter_sets.iter().any(|voters| voters.contains(&self.node)) {
+            let may_campaign = state != ServerState::Leader && state != ServerState::Shutdown;
+            if !may_campaign || !voter_sets.iter().any(|voters| voters.contains(&self.node)) {
                 if server.changed().await.is_err() {
                     return;
                 }
@@ -74,25 +74,26 @@ impl PreVote {
                 return;
             }
             let is_only_voter = voter_sets.iter().all(|voters| voters.len() == 1);
-            if let Some(heard) = self.contact.last_followed().filter(|heard| *heard > silent_since) {
+            if let Some(last_contact) = self.contact.last_contact().filter(|last_contact| *last_contact > silent_since)
+            {
                 // The target of a leadership transfer is asked to start an election within the minimum timeout. The
                 // extra heartbeat lets it go first.
                 let least = self.timings.election_min + self.timings.heartbeat;
                 let followers = voter_sets.iter().flatten().copied().filter(|voter| *voter != leader).collect();
-                let (least, most) = own_window(self.node, &followers, least, self.timings.election_max);
-                (silent_since, timeout) = (heard, random_between(least, most));
+                let (least, most) = election_window(self.node, &followers, least, self.timings.election_max);
+                (silent_since, timeout) = (last_contact, random_between(least, most));
             }
             let due = if is_only_voter { silent_since } else { (silent_since + timeout).max(not_before) };
             if Instant::now() >= due {
-                let stands = if is_only_voter {
-                    self.elect().await;
+                let campaigns = if is_only_voter {
+                    self.start_election().await;
                     true
                 } else {
-                    self.stands(&voter_sets).await
+                    self.campaign_after_pre_vote(&voter_sets).await
                 };
                 // A lost election has collided with another replica's, so the next attempt waits longer. Repeating a
                 // pre-vote disrupts nothing.
-                let pause = if stands { self.timings.election_min / 2 } else { self.timings.heartbeat / 2 };
+                let pause = if campaigns { self.timings.election_min / 2 } else { self.timings.heartbeat / 2 };
                 not_before = Instant::now() + random_between(pause, pause * 2);
             }
             let until = due.max(not_before);
@@ -106,23 +107,26 @@ impl PreVote {
     /// Starts an election if a quorum of each voter set grants the pre-vote, and no leader made contact meanwhile.
     /// Responses may be late, and a leader elected in between must not be deposed. Nor must a candidate for which this
     /// replica has just voted, and whose first append is still in flight.
-    async fn stands(&self, voter_sets: &[BTreeSet<NodeId>]) -> bool {
-        let heard = self.contact.last_followed();
-        if !self.has_pre_votes(voter_sets).await {
+    async fn campaign_after_pre_vote(&self, voter_sets: &[BTreeSet<NodeId>]) -> bool {
+        let last_contact = self.contact.last_contact();
+        if !self.collect_pre_votes(voter_sets).await {
             return false;
         }
         // This replica must not respond to a leader or a candidate between the last check and the election.
         let _appending = self.appending.lock().await;
         let voted = self.voted.lock().await;
         let has_just_voted = voted.is_some_and(|at| at.elapsed() < self.timings.election_min / 2);
-        let stands = self.contact.last_followed() == heard && !has_just_voted;
-        if stands {
-            self.elect().await;
+        let campaigns = self.contact.last_contact() == last_contact && !has_just_voted;
+        if campaigns {
+            self.start_election().await;
         }
-        stands
+        campaigns
     }
 
-    pub(crate) async fn vote(&self, request: VoteRequest<NodeId>) -> Result<VoteResponse<NodeId>, RaftError<NodeId>> {
+    pub(crate) async fn handle_vote_request(
+        &self,
+        request: VoteRequest<NodeId>,
+    ) -> Result<VoteResponse<NodeId>, RaftError<NodeId>> {
         let mut voted = self.voted.lock().await;
         let response = self.raft.vote(request).await?;
         if response.vote_granted {
@@ -131,18 +135,19 @@ impl PreVote {
         Ok(response)
     }
 
-    async fn elect(&self) {
+    async fn start_election(&self) {
         // This fails only after openraft has stopped, which `Leadership::track_term` reports.
         drop(self.raft.trigger().elect().await);
     }
 
-    async fn has_pre_votes(&self, voter_sets: &[BTreeSet<NodeId>]) -> bool {
+    async fn collect_pre_votes(&self, voter_sets: &[BTreeSet<NodeId>]) -> bool {
         let last_log = self.raft.data_metrics().borrow().last_log;
         let mut others = self.members.all();
         others.retain(|(node, ..)| *node != self.node && voter_sets.iter().any(|voters| voters.contains(node)));
-        let asked =
-            others.iter().map(|(node, member, _)| async move { (*node, self.ask(*node, member, last_log).await) });
-        let mut answers: FuturesUnordered<_> = asked.collect();
+        let requests = others
+            .iter()
+            .map(|(node, member, _)| async move { (*node, self.request_pre_vote(*node, member, last_log).await) });
+        let mut answers: FuturesUnordered<_> = requests.collect();
         let mut granted = BTreeSet::from([self.node]);
         let is_quorum = |granted: &BTreeSet<NodeId>| {
             voter_sets.iter().all(|voters| voters.intersection(granted).count() > voters.len() / 2)
@@ -157,10 +162,12 @@ impl PreVote {
         true
     }
 
-    async fn ask(&self, node: NodeId, member: &Member, last_log: Option<LogId>) -> bool {
-        let Ok(mut client) = self.peers.messages(&member.address) else { return false };
-        let request =
-            pb::WouldVoteRequest { route: Some(self.peers.route(node)), last_log: last_log.as_ref().map(wire::log_id) };
+    async fn request_pre_vote(&self, node: NodeId, member: &Member, last_log: Option<LogId>) -> bool {
+        let Ok(mut client) = self.peers.message_client(&member.address) else { return false };
+        let request = pb::WouldVoteRequest {
+            route: Some(self.peers.route_to(node)),
+            last_log: last_log.as_ref().map(wire::encode_log_id),
+        };
         match tokio::time::timeout(self.timings.election_min / 2, client.would_vote(request)).await {
             Ok(Ok(answer)) => {
                 let why_not = answer.into_inner().why_not;
@@ -174,16 +181,16 @@ impl PreVote {
     }
 
     /// Why this replica would reject a candidate whose log ends with `last_log`; `None` if it would grant its vote.
-    pub(crate) fn refusal(&self, last_log: Option<LogId>) -> Option<&'static str> {
+    pub(crate) fn rejection_reason(&self, last_log: Option<LogId>) -> Option<&'static str> {
         if self.leadership.term().is_some() {
             return Some("it is the leader and has a quorum");
         }
-        let heard = self.contact.last_followed();
-        if heard.is_some_and(|heard| Instant::now() < heard + self.timings.election_min) {
+        let last_contact = self.contact.last_contact();
+        if last_contact.is_some_and(|last_contact| Instant::now() < last_contact + self.timings.election_min) {
             return Some("it is in contact with a leader");
         }
         if self.has_just_started() {
-            return Some(JUST_STARTED);
+            return Some(JUST_STARTED_REASON);
         }
         (last_log < self.raft.data_metrics().borrow().last_log).then_some("its log is more up to date")
     }
@@ -195,14 +202,19 @@ impl PreVote {
     /// vote until the lease must have expired. A replica that transfers leadership has been elected since, so the
     /// earlier lease is over.
     pub(crate) fn has_just_started(&self) -> bool {
-        self.was_in_group && self.started.elapsed() < self.timings.election_max && !self.leadership.is_transferring()
+        self.has_prior_state && self.started.elapsed() < self.timings.election_max && !self.leadership.is_transferring()
     }
 }
 
 /// The range of a follower's election timeout. The followers divide the time between `least` and `most` in the order of
 /// their IDs, and each uses the first quarter of its share. The rest is for its election, so that the next one need not
 /// start another.
-fn own_window(node: NodeId, followers: &BTreeSet<NodeId>, least: Duration, most: Duration) -> (Duration, Duration) {
+fn election_window(
+    node: NodeId,
+    followers: &BTreeSet<NodeId>,
+    least: Duration,
+    most: Duration,
+) -> (Duration, Duration) {
     let count = |nodes: usize| u32::try_from(nodes).expect("a group is small");
     let share = most.saturating_sub(least) / count(followers.len().max(1));
     let begin = least + share * count(followers.range(..node).count());
@@ -221,7 +233,7 @@ mod tests {
     #[test]
     fn election_windows_of_followers_do_not_overlap() {
         let ms = Duration::from_millis;
-        let window = |node| own_window(node, &BTreeSet::from([3, 8]), ms(1_200), ms(1_400));
+        let window = |node| election_window(node, &BTreeSet::from([3, 8]), ms(1_200), ms(1_400));
         assert_eq!([3, 8].map(window), [(ms(1_200), ms(1_225)), (ms(1_300), ms(1_325))]);
     }
 }

@@ -40,7 +40,7 @@ pub(super) fn check_log(dir: &Path) -> Result<(), Error> {
 fn has_no_record(path: &Path) -> Result<bool, Error> {
     let bytes = std::fs::read(path).map_err(Error::io("read", path))?;
     let mut rest = bytes.as_slice();
-    Ok(bytes.is_empty() || decode(&mut rest).is_err_and(|error| is_torn(&bytes, &error)))
+    Ok(bytes.is_empty() || skip_record(&mut rest).is_err_and(|error| is_torn_write(&bytes, &error)))
 }
 
 fn check_file(path: PathBuf, may_be_torn: bool) -> Result<(), Error> {
@@ -49,11 +49,11 @@ fn check_file(path: PathBuf, may_be_torn: bool) -> Result<(), Error> {
     let mut rest = bytes.as_slice();
     while !rest.is_empty() {
         let record = rest;
-        if let Err(error) = decode(&mut rest) {
+        if let Err(error) = skip_record(&mut rest) {
             let offset = (bytes.len() - record.len()) as u64;
-            if may_be_torn && is_torn(record, &error) {
+            if may_be_torn && is_torn_write(record, &error) {
                 tracing::warn!(file = %path.display(), offset, "dropping a torn record left by a crash");
-                return cut(&path, offset).map_err(Error::io("cut", &path));
+                return truncate_file(&path, offset).map_err(Error::io("cut", &path));
             }
             let source = error.get_ref().and_then(|source| source.downcast_ref::<CodecError>());
             if let Some(source) = source.filter(|source| source.is_newer()).cloned() {
@@ -65,13 +65,13 @@ fn check_file(path: PathBuf, may_be_torn: bool) -> Result<(), Error> {
     Ok(())
 }
 
-pub(super) fn decode(bytes: &mut &[u8]) -> io::Result<()> {
+pub(super) fn skip_record(bytes: &mut &[u8]) -> io::Result<()> {
     RaftLogRecord::<LogTypes>::decode(bytes).map(drop)
 }
 
 /// Truncates the file after its last complete record. raft-log 0.4.6 would itself drop a partial record, or zeros, but
 /// it rejects zeros after a partial record (`ChunkedWal::open`). It removes a file that is left empty.
-fn cut(path: &Path, offset: u64) -> io::Result<()> {
+fn truncate_file(path: &Path, offset: u64) -> io::Result<()> {
     let file = File::options().write(true).open(path)?;
     file.set_len(offset)?;
     file.sync_all()
@@ -81,10 +81,10 @@ fn cut(path: &Path, offset: u64) -> io::Result<()> {
 ///
 /// A crash leaves a partial record, and zeros where the file system allocated space that was never written. It never
 /// leaves a complete record after those, because records are written in order.
-fn is_torn(tail: &[u8], error: &io::Error) -> bool {
+fn is_torn_write(tail: &[u8], error: &io::Error) -> bool {
     let zeros = tail.iter().rev().take_while(|byte| **byte == 0).count();
     let is_cut = error.kind() == io::ErrorKind::UnexpectedEof || ends_in_zeros(tail, zeros);
-    zeros == tail.len() || (is_cut && !(1..tail.len()).any(|start| begins_record(&tail[start..])))
+    zeros == tail.len() || (is_cut && !(1..tail.len()).any(|start| starts_with_record(&tail[start..])))
 }
 
 /// Whether the trailing zeros replace all or the end of a record's checksum. A record ends with its CRC-32, as a
@@ -96,8 +96,8 @@ fn ends_in_zeros(tail: &[u8], zeros: usize) -> bool {
     written <= 4 || (zeros > 0 && wanted[..written] == checksum[..written])
 }
 
-fn begins_record(bytes: &[u8]) -> bool {
+fn starts_with_record(bytes: &[u8]) -> bool {
     // A record begins with its type, 0 to 5 in 4 bytes, and ends with a checksum of 8 bytes.
     let mut rest = bytes;
-    bytes.len() > 12 && bytes[..3] == [0; 3] && bytes[3] <= 5 && decode(&mut rest).is_ok()
+    bytes.len() > 12 && bytes[..3] == [0; 3] && bytes[3] <= 5 && skip_record(&mut rest).is_ok()
 }

@@ -8,38 +8,38 @@ use openraft::storage::LogFlushed;
 use prometheus_client::metrics::histogram::Histogram;
 use tokio::sync::oneshot;
 
-use super::unsynced::Syncing;
+use super::unsynced::PendingSync;
 use crate::types::TypeConfig;
 
 /// The callback by which raft-log reports that records are on disk, or that the write failed.
 ///
 /// openraft counts an entry for the quorum, and sends a vote, once this callback runs. That is safe because raft-log
 /// 0.4.6 calls it after the sync of everything that was written before (`FlushWorker::run_inner` in chunked-wal 0.2.3).
-pub enum Flushed {
+pub enum FlushCallback {
     /// Notifies openraft of appended entries. The histogram records the time since the append began.
     Entries(LogFlushed<TypeConfig>, Instant, Histogram),
     /// Completes the sync of a leader's own proposals. The histogram is as above.
-    Proposals(Syncing, Instant, Histogram),
+    Proposals(PendingSync, Instant, Histogram),
     /// Wakes a task.
     Task(oneshot::Sender<io::Result<()>>),
     /// Wakes a blocked thread.
     Thread(mpsc::Sender<io::Result<()>>),
 }
 
-impl raft_log::Callback for Flushed {
+impl raft_log::Callback for FlushCallback {
     fn send(self, result: io::Result<()>) {
         match self {
-            Flushed::Entries(callback, began, seconds) => {
+            FlushCallback::Entries(callback, began, seconds) => {
                 seconds.observe(began.elapsed().as_secs_f64());
                 callback.log_io_completed(result);
             }
-            Flushed::Proposals(syncing, began, seconds) => {
+            FlushCallback::Proposals(syncing, began, seconds) => {
                 seconds.observe(began.elapsed().as_secs_f64());
-                syncing.end(result);
+                syncing.complete(result);
             }
             // The receiver is gone if the replica is stopping.
-            Flushed::Task(waiter) => drop(waiter.send(result)),
-            Flushed::Thread(waiter) => drop(waiter.send(result)),
+            FlushCallback::Task(waiter) => drop(waiter.send(result)),
+            FlushCallback::Thread(waiter) => drop(waiter.send(result)),
         }
     }
 }

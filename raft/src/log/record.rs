@@ -12,7 +12,7 @@ use holdfast_statemachine::codec::{self, Kind};
 use openraft::{CommittedLeaderId, EntryPayload};
 use raft_log::codeq::{Decode, Encode};
 
-use super::flushed::Flushed;
+use super::flushed::FlushCallback;
 use crate::types::{Entry, LogId, Membership, Proposal, TypeConfig, Vote};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,7 +22,7 @@ impl raft_log::Types for LogTypes {
     type LogId = RecordId;
     type LogPayload = RecordPayload;
     type Vote = RecordVote;
-    type Callback = Flushed;
+    type Callback = FlushCallback;
     type UserData = String;
 
     fn log_index(log_id: &RecordId) -> u64 {
@@ -71,13 +71,13 @@ impl PartialOrd for RecordVote {
 
 impl Encode for RecordVote {
     fn encode<W: io::Write>(&self, w: W) -> io::Result<usize> {
-        write_block(w, &codec::encode(Kind::LogVote, &self.0).map_err(invalid)?)
+        write_block(w, &codec::encode(Kind::LogVote, &self.0).map_err(invalid_data_error)?)
     }
 }
 
 impl Decode for RecordVote {
     fn decode<R: io::Read>(r: R) -> io::Result<Self> {
-        codec::decode(Kind::LogVote, &read_block(r)?).map(RecordVote).map_err(invalid)
+        codec::decode(Kind::LogVote, &read_block(r)?).map(RecordVote).map_err(invalid_data_error)
     }
 }
 
@@ -101,7 +101,7 @@ impl TryFrom<u8> for RecordKind {
             0 => Ok(RecordKind::Blank),
             1 => Ok(RecordKind::Proposal),
             2 => Ok(RecordKind::Membership),
-            other => Err(invalid(format!("unknown entry kind {other}"))),
+            other => Err(invalid_data_error(format!("unknown entry kind {other}"))),
         }
     }
 }
@@ -143,7 +143,7 @@ impl RecordPayload {
             EntryPayload::Blank => RecordPayload { kind: RecordKind::Blank, bytes: Bytes::new() },
             EntryPayload::Normal(proposal) => RecordPayload { kind: RecordKind::Proposal, bytes: proposal.bytes },
             EntryPayload::Membership(membership) => {
-                let bytes = codec::encode(Kind::LogEntry, &membership).map_err(invalid)?;
+                let bytes = codec::encode(Kind::LogEntry, &membership).map_err(invalid_data_error)?;
                 RecordPayload { kind: RecordKind::Membership, bytes: bytes.into() }
             }
         })
@@ -154,7 +154,7 @@ impl RecordPayload {
             RecordKind::Blank => EntryPayload::Blank,
             RecordKind::Proposal => EntryPayload::Normal(Proposal::from(self.bytes)),
             RecordKind::Membership => {
-                let membership: Membership = codec::decode(Kind::LogEntry, &self.bytes).map_err(invalid)?;
+                let membership: Membership = codec::decode(Kind::LogEntry, &self.bytes).map_err(invalid_data_error)?;
                 EntryPayload::Membership(membership)
             }
         };
@@ -163,12 +163,12 @@ impl RecordPayload {
 }
 
 /// The error for corrupt bytes. It is never `UnexpectedEof`, because `check` treats that as a torn write.
-fn invalid(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
+fn invalid_data_error(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error)
 }
 
 fn write_block<W: io::Write>(mut w: W, bytes: &[u8]) -> io::Result<usize> {
-    let length = u32::try_from(bytes.len()).map_err(invalid)?.to_be_bytes();
+    let length = u32::try_from(bytes.len()).map_err(invalid_data_error)?.to_be_bytes();
     w.write_all(&length)?;
     w.write_all(&crc32fast::hash(&length).to_be_bytes())?;
     w.write_all(bytes)?;
@@ -180,11 +180,11 @@ fn read_block<R: io::Read>(mut r: R) -> io::Result<Vec<u8>> {
     r.read_exact(&mut length)?;
     r.read_exact(&mut sum)?;
     if crc32fast::hash(&length).to_be_bytes() != sum {
-        return Err(invalid("the payload length does not match its checksum"));
+        return Err(invalid_data_error("the payload length does not match its checksum"));
     }
     let length = u32::from_be_bytes(length) as usize;
     if length > codec::PAYLOAD_BYTES_MAX + codec::HEADER_BYTES {
-        return Err(invalid(format!("a payload of {length} bytes is too long")));
+        return Err(invalid_data_error(format!("a payload of {length} bytes is too long")));
     }
     let mut bytes = vec![0; length];
     r.read_exact(&mut bytes)?;

@@ -19,10 +19,10 @@ use raft_log::api::raft_log_writer::RaftLogWriter;
 use tokio::sync::oneshot;
 
 use super::check::check_log;
-use super::flushed::Flushed;
+use super::flushed::FlushCallback;
 use super::record::{LogTypes, RecordId, RecordPayload, RecordVote};
 use super::unsynced::Unsynced;
-use crate::config::{APPEND_BYTES, LogWrites};
+use crate::config::{APPEND_BYTES_MAX, LogWrites};
 use crate::error::Error;
 use crate::storage::data_dir::replace_file;
 use crate::telemetry::Telemetry;
@@ -95,12 +95,12 @@ impl LogStore {
 
     /// Hands all records so far to raft-log's thread, which writes them, syncs them if `sync` is set, and notifies
     /// `flushed`.
-    fn flush(&self, log: &mut RaftLog<LogTypes>, sync: bool, flushed: Option<Flushed>) -> io::Result<()> {
+    fn flush(&self, log: &mut RaftLog<LogTypes>, sync: bool, flushed: Option<FlushCallback>) -> io::Result<()> {
         if self.writes == LogWrites::Queued {
             return log.flush(sync, flushed);
         }
         let (sender, done) = std::sync::mpsc::channel();
-        log.flush(sync, Some(Flushed::Thread(sender)))?;
+        log.flush(sync, Some(FlushCallback::Thread(sender)))?;
         let result = done.recv().map_err(io::Error::other)?;
         if let Some(flushed) = flushed {
             raft_log::Callback::send(flushed, result);
@@ -110,7 +110,8 @@ impl LogStore {
 
     /// Begins to sync the leader's proposals from this index on, and does not wait for that.
     fn flush_proposals(&self, log: &mut RaftLog<LogTypes>, first: u64, began: Instant) -> io::Result<()> {
-        let flushed = Flushed::Proposals(self.unsynced.begin(first), began, self.telemetry.metrics.log_sync.clone());
+        let flushed =
+            FlushCallback::Proposals(self.unsynced.begin_sync(first), began, self.telemetry.metrics.log_sync.clone());
         match self.writes {
             LogWrites::Awaited { leader_delay } if !leader_delay.is_zero() => {
                 let store = self.clone();
@@ -158,7 +159,7 @@ impl LogStore {
     }
 
     /// The last entry, even if it was purged.
-    pub(crate) fn last(&self) -> Option<LogId> {
+    pub(crate) fn last_log_id(&self) -> Option<LogId> {
         self.read().log_state().last().map(|id| id.0)
     }
 
@@ -166,7 +167,7 @@ impl LogStore {
     ///
     /// If the log has another entry at that index, the entries after `committed` were never committed. They are
     /// truncated, as openraft does when it installs a snapshot itself.
-    pub(crate) fn follow_snapshot(&self, last: LogId, committed: u64) -> io::Result<()> {
+    pub(crate) fn purge_to_snapshot(&self, last: LogId, committed: u64) -> io::Result<()> {
         let (sender, flushed) = std::sync::mpsc::channel();
         {
             let mut log = self.write();
@@ -181,7 +182,7 @@ impl LogStore {
                 log.truncate(committed + 1)?;
             }
             log.purge(RecordId(last))?;
-            log.flush(true, Some(Flushed::Thread(sender)))?;
+            log.flush(true, Some(FlushCallback::Thread(sender)))?;
         }
         flushed.recv().map_err(io::Error::other)?
     }
@@ -196,7 +197,7 @@ impl LogStore {
 
     /// Fails if an unapplied entry activates an unsupported cluster version or has a newer format. A replica that was
     /// elected with such a log would commit that entry.
-    pub(crate) fn check_rules(&self, applied: Option<LogId>) -> Result<(), Error> {
+    pub(crate) fn check_versions_supported(&self, applied: Option<LogId>) -> Result<(), Error> {
         let after = |id: Option<LogId>| id.map_or(0, |id| id.index + 1);
         let (purged, last) = {
             let log = self.read();
@@ -205,7 +206,7 @@ impl LogStore {
         };
         let (mut next, end) = (after(applied.max(purged)), after(last));
         while next < end {
-            let entries = self.batch(next, end)?;
+            let entries = self.read_batch(next, end)?;
             let Some(read) = entries.last() else { return Ok(()) };
             next = read.log_id.index + 1;
             for entry in entries {
@@ -214,10 +215,10 @@ impl LogStore {
                 match proposal.decode() {
                     Ok((_, commands)) => {
                         if let Some(found) = rules::beyond(term, &commands) {
-                            return Err(Error::entry_beyond(index, found));
+                            return Err(Error::unsupported_entry_version(index, found));
                         }
                     }
-                    Err(newer) if newer.is_newer() => return Err(Error::entry(index, newer)),
+                    Err(newer) if newer.is_newer() => return Err(Error::undecodable_entry(index, newer)),
                     // The state machine reports any other error when it applies the entry.
                     Err(_) => {}
                 }
@@ -227,12 +228,12 @@ impl LogStore {
     }
 
     /// The first entries from `start` up to but not including `end`, as many as one append may have.
-    pub(crate) fn batch(&self, start: u64, end: u64) -> Result<Vec<Entry>, Error> {
-        self.entries(start, end, APPEND_BYTES).map_err(|error| Error::Store(error.to_string()))
+    pub(crate) fn read_batch(&self, start: u64, end: u64) -> Result<Vec<Entry>, Error> {
+        self.read_entries(start, end, APPEND_BYTES_MAX).map_err(|error| Error::Store(error.to_string()))
     }
 
     /// The entries from `start` up to but not including `end`, as many as fit into `bytes`, and at least one.
-    fn entries(&self, start: u64, end: u64, bytes: usize) -> Result<Vec<Entry>, StorageError> {
+    fn read_entries(&self, start: u64, end: u64, bytes: usize) -> Result<Vec<Entry>, StorageError> {
         let mut entries = Vec::new();
         let mut size = 0;
         for record in self.read().read(start, end.max(start)) {
@@ -263,11 +264,11 @@ impl RaftLogReader<TypeConfig> for LogStore {
             Bound::Excluded(index) => *index,
             Bound::Unbounded => u64::MAX,
         };
-        self.entries(start, end, usize::MAX)
+        self.read_entries(start, end, usize::MAX)
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, StorageError> {
-        self.entries(start, end, APPEND_BYTES)
+        self.read_entries(start, end, APPEND_BYTES_MAX)
     }
 }
 
@@ -290,7 +291,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         {
             let mut log = self.write();
             log.save_vote(RecordVote(*vote)).map_err(|error| StorageIOError::write_vote(&error))?;
-            self.flush(&mut log, true, Some(Flushed::Task(waiter)))
+            self.flush(&mut log, true, Some(FlushCallback::Task(waiter)))
                 .map_err(|error| StorageIOError::write_vote(&error))?;
         }
         match flushed.await {
@@ -319,7 +320,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     /// Nothing is saved. The ledger's store says what is applied, and the next leader says what is committed.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
         let Some(committed) = committed else { return Ok(()) };
-        Ok(self.unsynced.synced(committed.index).await.map_err(|error| StorageIOError::write_logs(&error))?)
+        Ok(self
+            .unsynced
+            .wait_until_synced(committed.index)
+            .await
+            .map_err(|error| StorageIOError::write_logs(&error))?)
     }
 
     async fn append<I>(&mut self, entries: I, callback: LogFlushed<TypeConfig>) -> Result<(), StorageError>
@@ -338,7 +343,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 if let Some(logged) = logged {
                     logged.store(true, Ordering::Release);
                 }
-                self.telemetry.traced.appended(entry.log_id.index, traces);
+                self.telemetry.traced.record_append(entry.log_id.index, traces);
             }
             let payload = RecordPayload::encode_entry(entry.payload);
             let payload = payload.map_err(|error| StorageIOError::write_log_entry(entry.log_id, &error))?;
@@ -349,7 +354,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let flushing = if let Some(first) = first.filter(|_| are_proposals) {
             self.flush_proposals(&mut log, first, began).map(|()| callback.log_io_completed(Ok(())))
         } else {
-            self.flush(&mut log, true, Some(Flushed::Entries(callback, began, self.telemetry.metrics.log_sync.clone())))
+            self.flush(
+                &mut log,
+                true,
+                Some(FlushCallback::Entries(callback, began, self.telemetry.metrics.log_sync.clone())),
+            )
         };
         flushing.map_err(|error| StorageIOError::write_logs(&error))?;
         self.appended.fetch_add(bytes, Ordering::Relaxed);
@@ -382,7 +391,7 @@ mod tests {
     use openraft::storage::RaftLogStorageExt;
 
     use super::*;
-    use crate::log::check::decode;
+    use crate::log::check::skip_record;
 
     /// Pins how raft-log 0.4.6 handles the bytes that a crash may leave after the last complete record. If it opened
     /// the last of these files, `check::truncate_file` would not be needed.
@@ -415,7 +424,7 @@ mod tests {
         let (mut rest, mut start) = (bytes, 0);
         while !rest.is_empty() {
             start = bytes.len() - rest.len();
-            decode(&mut rest).expect("the record is whole");
+            skip_record(&mut rest).expect("the record is whole");
         }
         start
     }

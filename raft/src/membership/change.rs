@@ -50,11 +50,11 @@ impl MemberChange {
 }
 
 /// The error for a change that the cluster's state does not allow.
-pub(super) fn refused<T>(why: impl Into<String>) -> Result<T, MemberError> {
+pub(super) fn refused_error<T>(why: impl Into<String>) -> Result<T, MemberError> {
     Err(MemberError::Refused { why: why.into() })
 }
 
 /// The error for a change that is not complete yet.
-pub(super) fn late<T>(why: impl Into<String>) -> Result<T, MemberError> {
+pub(super) fn deadline_error<T>(why: impl Into<String>) -> Result<T, MemberError> {
     Err(MemberError::Deadline { why: why.into() })
 }

@@ -12,8 +12,8 @@ use holdfast_statemachine::rules::{NEWEST, Rules};
 use holdfast_statemachine::{Action, Command, Source, Store};
 use parking_lot::Mutex;
 
+use super::poller::MemberReport;
 use super::rollback_window::RollbackWindow;
-use super::survey::MemberReport;
 use crate::network::members::Members;
 use crate::request::Proposer;
 use crate::status::{Build, HeldBack, RulesStatus};
@@ -24,7 +24,7 @@ use crate::types::NodeId;
 pub(crate) struct MemberBuilds(Mutex<BTreeMap<NodeId, (String, Option<Build>)>>);
 
 impl MemberBuilds {
-    pub(crate) fn set(&self, reports: &BTreeMap<NodeId, MemberReport>) {
+    pub(crate) fn update_from_reports(&self, reports: &BTreeMap<NodeId, MemberReport>) {
         let build = |(node, report): (&NodeId, &MemberReport)| (*node, (report.name.clone(), report.build.clone()));
         *self.0.lock() = reports.iter().map(build).collect();
     }
@@ -37,7 +37,7 @@ impl MemberBuilds {
     pub(crate) fn rules_status(&self, in_force: Rules, hold: Rules, window: &RollbackWindow) -> RulesStatus {
         let builds = self.0.lock();
         let known = builds.values().map(|(name, build)| (name, build.as_ref().map(|build| build.rules)));
-        let mut held_back = held_back(in_force, hold, known);
+        let mut held_back = find_upgrade_blockers(in_force, hold, known);
         if hold == 0 && !builds.is_empty() {
             let remaining = window.remaining(in_force, Instant::now());
             held_back.extend(remaining.map(|remaining| HeldBack::RollbackWindow { remaining }));
@@ -62,7 +62,7 @@ pub(crate) struct VersionUpgrader {
 impl VersionUpgrader {
     /// Raises the cluster version if all members reported in this round that they support a newer one. `term` is the
     /// one in which this replica leads.
-    pub(crate) async fn raise(&self, term: u64, reports: &BTreeMap<NodeId, MemberReport>) {
+    pub(crate) async fn raise_if_supported(&self, term: u64, reports: &BTreeMap<NodeId, MemberReport>) {
         let (in_force, hold) = self.store.read(|ledger| {
             let tables = ledger.tables();
             (tables.clock().rules, tables.settings().rules_hold)
@@ -72,7 +72,7 @@ impl VersionUpgrader {
         if let Some(supported) = known.clone().min().flatten() {
             self.window.record_support(supported, Instant::now());
         }
-        let Some(to) = to_raise(in_force, hold, known) else { return };
+        let Some(to) = target_version(in_force, hold, known) else { return };
         // An operator who sets a hold chooses the moment too.
         if hold == 0 && to > self.bootstrap_version && self.window.remaining(in_force, Instant::now()).is_some() {
             return;
@@ -86,7 +86,7 @@ impl VersionUpgrader {
         // The command takes effect only in this term. A later leader may have changed the members.
         let action = Action::RaiseRules(RaiseRules { to });
         let commands = vec![Command { source: Source::Api, only_in_term: Some(term), action }];
-        match self.proposer.propose_here(commands, Instant::now() + self.timeout).await {
+        match self.proposer.propose_as_leader(commands, Instant::now() + self.timeout).await {
             Ok(_) => {
                 tracing::info!(rules = to, before = in_force, "raised the cluster version: all members support it");
             }
@@ -97,14 +97,14 @@ impl VersionUpgrader {
 
 /// The cluster version to activate: the newest that every member supports and the hold allows, if it is newer than the
 /// current one.
-fn to_raise(in_force: Rules, hold: Rules, known: impl Iterator<Item = Option<Rules>>) -> Option<Rules> {
+fn target_version(in_force: Rules, hold: Rules, known: impl Iterator<Item = Option<Rules>>) -> Option<Rules> {
     let by_all = known.map(Option::unwrap_or_default).min()?;
     let to = if hold == 0 { by_all } else { by_all.min(hold) };
     (to > in_force).then_some(to)
 }
 
 /// The reasons why the cluster version is below the newest one that any member supports.
-fn held_back<'a>(
+fn find_upgrade_blockers<'a>(
     in_force: Rules,
     hold: Rules,
     known: impl Iterator<Item = (&'a String, Option<Rules>)> + Clone,
@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn the_cluster_version_is_raised_to_the_newest_that_all_support_and_the_hold_allows() {
-        let raised = |in_force, hold, known: &[Option<Rules>]| to_raise(in_force, hold, known.iter().copied());
+        let raised = |in_force, hold, known: &[Option<Rules>]| target_version(in_force, hold, known.iter().copied());
         assert_eq!(raised(1, 0, &[Some(2), Some(3), Some(2)]), Some(2));
         assert_eq!(raised(1, 0, &[Some(2), Some(1), Some(2)]), None, "one member knows only rules 1");
         assert_eq!(raised(1, 0, &[Some(2), None, Some(2)]), None, "one member did not answer");
@@ -142,7 +142,8 @@ mod tests {
     #[test]
     fn upgrade_blockers_are_reported() {
         let names = ["a".to_owned(), "b".to_owned(), "c".to_owned()];
-        let held = |in_force, hold, known: [Option<Rules>; 3]| held_back(in_force, hold, names.iter().zip(known));
+        let held =
+            |in_force, hold, known: [Option<Rules>; 3]| find_upgrade_blockers(in_force, hold, names.iter().zip(known));
         let member = |name: &str, known| HeldBack::Member { name: name.to_owned(), known };
         assert_eq!(held(1, 0, [Some(1), None, Some(1)]), [], "no member knows newer ones");
         assert_eq!(held(1, 0, [Some(2), Some(1), Some(2)]), [member("b", Some(1))]);

@@ -7,7 +7,7 @@ use holdfast_api::raft::v1 as pb;
 use tonic::Status;
 
 use super::change::MemberChange;
-use super::changer::{Made, MemberChanger};
+use super::changer::{ChangeOutcome, MemberChanger};
 use crate::election::Leadership;
 use crate::error::MemberError;
 use crate::network::members::Members;
@@ -26,30 +26,30 @@ pub(crate) struct ChangeRouter {
 impl ChangeRouter {
     /// If a leader steps down or does not respond, the change is retried until the deadline. Every change is
     /// idempotent.
-    pub(crate) async fn change(&self, change: &MemberChange, deadline: Instant) -> Result<(), MemberError> {
+    pub(crate) async fn submit_change(&self, change: &MemberChange, deadline: Instant) -> Result<(), MemberError> {
         // An attempt whose response was lost may have succeeded. The next one then finds no member to remove or
         // replace.
         let leaving = match change {
-            MemberChange::Remove(name) | MemberChange::Replace(name, _) => self.members.named(name),
+            MemberChange::Remove(name) | MemberChange::Replace(name, _) => self.members.find_by_name(name),
             _ => Vec::new(),
         };
         let has_left = || leaving.iter().any(|(node, ..)| self.members.get(*node).is_none());
         let answered = |answer| match answer {
-            Err(error) if was_made(change, &error, !leaving.is_empty(), has_left()) => Ok(()),
+            Err(error) if is_already_applied(change, &error, !leaving.is_empty(), has_left()) => Ok(()),
             answer => answer,
         };
         // The next leader would transfer its own leadership.
         let is_transfer = matches!(change, MemberChange::Transfer(_));
         loop {
             let why = if self.leadership.term().is_some() {
-                match self.change_here(change, deadline).await {
-                    Ok(Made::Done) => return Ok(()),
-                    Ok(Made::ByNextLeader) => "leadership was transferred".to_owned(),
+                match self.apply_as_leader(change, deadline).await {
+                    Ok(ChangeOutcome::Done) => return Ok(()),
+                    Ok(ChangeOutcome::ByNextLeader) => "leadership was transferred".to_owned(),
                     Err(MemberError::Deadline { why }) if !is_transfer => why,
                     Err(error) => return answered(Err(error)),
                 }
-            } else if let Some((node, member)) = self.members.other_leader() {
-                match send(&self.peers, &member.address, self.peers.route(node), change, deadline).await {
+            } else if let Some((node, member)) = self.members.remote_leader() {
+                match forward_change(&self.peers, &member.address, self.peers.route_to(node), change, deadline).await {
                     Err(error) => error.to_string(),
                     Ok(Err(MemberError::Deadline { why })) if !is_transfer => why,
                     Ok(answer) => return answered(answer),
@@ -63,17 +63,21 @@ impl ChangeRouter {
         }
     }
 
-    pub(crate) async fn change_here(&self, change: &MemberChange, deadline: Instant) -> Result<Made, MemberError> {
+    pub(crate) async fn apply_as_leader(
+        &self,
+        change: &MemberChange,
+        deadline: Instant,
+    ) -> Result<ChangeOutcome, MemberError> {
         let changer = &self.changer;
         match change {
             MemberChange::Replace(name, address) => changer.replace(name, address.as_deref(), deadline).await?,
             MemberChange::AddLearner(name, address) => changer.add_learner(name, address, deadline).await?,
             MemberChange::Promote(name) => changer.promote(name, deadline).await?,
-            MemberChange::Update(name, address) => changer.update(name, address, deadline).await?,
+            MemberChange::Update(name, address) => changer.update_address(name, address, deadline).await?,
             MemberChange::Remove(name) => return changer.remove(name, deadline).await,
             MemberChange::Transfer(to) => changer.transfer.run(to.as_deref(), deadline).await?,
         }
-        Ok(Made::Done)
+        Ok(ChangeOutcome::Done)
     }
 }
 
@@ -81,7 +85,7 @@ impl ChangeRouter {
 /// attempt. `has_left`: one such member has since been removed.
 ///
 /// The latter alone proves no replacement. It may be the new replica, whose addition the next leader has undone.
-fn was_made(change: &MemberChange, error: &MemberError, was_member: bool, has_left: bool) -> bool {
+fn is_already_applied(change: &MemberChange, error: &MemberError, was_member: bool, has_left: bool) -> bool {
     match (change, error) {
         (MemberChange::Remove(_), MemberError::Unknown { .. }) => was_member,
         (MemberChange::Replace(..), MemberError::NothingToReplace { .. }) => has_left,
@@ -104,14 +108,14 @@ pub(super) enum ForwardError {
 
 /// Sends a change to the replica at `address`. The outer `Err` means that the change was not made or that the response
 /// was lost, so the caller retries.
-pub(super) async fn send(
+pub(super) async fn forward_change(
     peers: &Peers,
     address: &str,
     route: pb::Route,
     change: &MemberChange,
     deadline: Instant,
 ) -> Result<Result<(), MemberError>, ForwardError> {
-    let mut client = peers.messages(address).map_err(ForwardError::Connect)?;
+    let mut client = peers.message_client(address).map_err(ForwardError::Connect)?;
     let request = pb::ChangeMembersRequest {
         route: Some(route),
         timeout_ms: millis_until(deadline),
@@ -122,7 +126,7 @@ pub(super) async fn send(
     match answer.map_err(ForwardError::Call)?.into_inner().refused {
         None => Ok(Ok(())),
         Some(refused) => {
-            refusal::member_error_of(&refused).map(Err).ok_or(ForwardError::NotLeader { why: refused.message })
+            refusal::decode_member_error(&refused).map(Err).ok_or(ForwardError::NotLeader { why: refused.message })
         }
     }
 }
@@ -134,8 +138,9 @@ mod tests {
     #[test]
     fn a_retried_replacement_succeeds_only_if_the_leader_finds_nothing_to_replace() {
         let counts = |error: &MemberError, has_left| {
-            let forwarded = refusal::member_error_of(&refusal::of_member_change(error.clone())).expect("it is final");
-            was_made(&MemberChange::Replace("b".to_owned(), None), &forwarded, true, has_left)
+            let forwarded =
+                refusal::decode_member_error(&refusal::encode_member_error(error.clone())).expect("it is final");
+            is_already_applied(&MemberChange::Replace("b".to_owned(), None), &forwarded, true, has_left)
         };
         let nothing_to_replace = MemberError::NothingToReplace { name: "b".to_owned() };
         assert!(counts(&nothing_to_replace, true));

@@ -13,17 +13,17 @@ use std::time::{Duration, Instant};
 use holdfast_api::raft::v1 as pb;
 use openraft::RaftState;
 
-use super::change::{late, refused};
-use super::survey::Survey;
+use super::change::{deadline_error, refused_error};
+use super::poller::MemberPoller;
 use crate::election::Leadership;
 use crate::error::MemberError;
-use crate::network::members::{Members, matched};
+use crate::network::members::{Members, matched_index};
 use crate::network::{Peers, wire};
 use crate::request::GroupCommit;
 use crate::types::{Member, NodeId, Raft};
 
 /// The extra time to wait after a leader lease should have expired.
-const MARGIN: Duration = Duration::from_millis(10);
+const LEASE_MARGIN: Duration = Duration::from_millis(10);
 
 /// Transfers leadership from this replica to another voter.
 pub(crate) struct LeadershipTransfer {
@@ -33,7 +33,7 @@ pub(crate) struct LeadershipTransfer {
     pub(crate) leadership: Arc<Leadership>,
     pub(crate) group_commit: Arc<GroupCommit>,
     pub(crate) peers: Peers,
-    pub(crate) survey: Survey,
+    pub(crate) poller: MemberPoller,
     pub(crate) election_min: Duration,
 }
 
@@ -41,8 +41,8 @@ impl LeadershipTransfer {
     /// Transfers leadership to the voter of this name, or to the one whose log is the most advanced. If the successor
     /// fails after this replica has resigned, the cluster elects a leader as it does after a crash.
     pub(crate) async fn run(&self, to: Option<&str>, deadline: Instant) -> Result<(), MemberError> {
-        self.outlast_own_promise(deadline).await?;
-        let (node, member) = self.successor(to, deadline).await?;
+        self.wait_until_free_to_vote(deadline).await?;
+        let (node, member) = self.pick_successor(to, deadline).await?;
         if node == self.node {
             return Ok(());
         }
@@ -51,74 +51,77 @@ impl LeadershipTransfer {
         let are_quorum =
             self.members.voter_sets().iter().all(|voters| voters.intersection(&both).count() > voters.len() / 2);
         let Some(transferring) = self.leadership.begin_transfer() else {
-            return refused("a leadership transfer is already in progress");
+            return refused_error("a leadership transfer is already in progress");
         };
         // New proposals are rejected, and those in flight finish.
         self.group_commit.drain(deadline).await;
         let mut metrics = self.raft.metrics();
         let caught_up = metrics.wait_for(|metrics| {
-            metrics.current_leader != Some(metrics.id) || matched(metrics, node) == metrics.last_log_index
+            metrics.current_leader != Some(metrics.id) || matched_index(metrics, node) == metrics.last_log_index
         });
         // Nothing is served meanwhile, so a successor that has failed must not keep the cluster waiting.
         let give_up = deadline.min(Instant::now() + self.election_min * 4);
         if !matches!(tokio::time::timeout_at(give_up.into(), caught_up).await, Ok(Ok(_))) {
-            return late(format!("{} is not up to date", member.name));
+            return deadline_error(format!("{} is not up to date", member.name));
         }
         if self.leadership.term() != Some(vote.leader_id.term) {
-            return late("this replica is no longer the leader");
+            return deadline_error("this replica is no longer the leader");
         }
         tracing::info!(to = member.name, "transferring leadership");
         transferring.resign(vote.leader_id.term);
         let elected = async {
             if !are_quorum {
-                tokio::time::sleep(self.election_min + MARGIN).await;
+                tokio::time::sleep(self.election_min + LEASE_MARGIN).await;
             }
-            let mut client = self.peers.messages(&member.address).map_err(|status| status.to_string())?;
-            let request = pb::ElectRequest { route: Some(self.peers.route(node)), resigned: Some(wire::ballot(&vote)) };
+            let mut client = self.peers.message_client(&member.address).map_err(|status| status.to_string())?;
+            let request =
+                pb::ElectRequest { route: Some(self.peers.route_to(node)), resigned: Some(wire::encode_vote(&vote)) };
             client.elect(request).await.map_err(|status| status.message().to_owned())?;
             let over = metrics.wait_for(|metrics| metrics.current_leader.is_some_and(|leader| leader != metrics.id));
             over.await.map(drop).map_err(|error| error.to_string())
         };
         match tokio::time::timeout_at(deadline.into(), elected).await {
             Ok(Ok(())) => Ok(()),
-            Ok(Err(why)) => late::<()>(why),
-            Err(_) => late("no other replica was elected"),
+            Ok(Err(why)) => deadline_error::<()>(why),
+            Err(_) => deadline_error("no other replica was elected"),
         }
     }
 
     /// A newly elected leader is bound by its own lease, like its voters. If its vote would be enough to elect a
     /// successor, this waits until it may cast that vote. It keeps serving meanwhile.
-    pub(crate) async fn outlast_own_promise(&self, deadline: Instant) -> Result<(), MemberError> {
+    pub(crate) async fn wait_until_free_to_vote(&self, deadline: Instant) -> Result<(), MemberError> {
         let elected = self.raft.with_raft_state(RaftState::vote_last_modified).await.ok().flatten();
         let Some(elected) = elected.filter(|_| matches!(self.members.voters().len(), 2 | 3)) else { return Ok(()) };
-        let over = tokio::time::sleep_until(elected + self.election_min + MARGIN);
-        tokio::time::timeout_at(deadline.into(), over).await.or_else(|_| late("the leader has only just been elected"))
+        let over = tokio::time::sleep_until(elected + self.election_min + LEASE_MARGIN);
+        tokio::time::timeout_at(deadline.into(), over)
+            .await
+            .or_else(|_| deadline_error("the leader has only just been elected"))
     }
 
     /// The first candidate that responds. In an idle cluster, the log of a voter that is down is as long as any.
-    async fn successor(&self, to: Option<&str>, deadline: Instant) -> Result<(NodeId, Member), MemberError> {
+    async fn pick_successor(&self, to: Option<&str>, deadline: Instant) -> Result<(NodeId, Member), MemberError> {
         let mut silent = Vec::new();
-        for node in self.candidates(to)? {
+        for node in self.rank_candidates(to)? {
             let Some(member) = self.members.get(node) else { continue };
             let timeout = (self.election_min * 2).min(deadline.saturating_duration_since(Instant::now()) / 2);
-            if node == self.node || self.survey.ask(node, &member, timeout).await.is_some() {
+            if node == self.node || self.poller.poll_member(node, &member, timeout).await.is_some() {
                 return Ok((node, member));
             }
             silent.push(format!("{} is unreachable", member.name));
         }
-        refused(if silent.is_empty() { "there is no other voter".to_owned() } else { silent.join(", ") })
+        refused_error(if silent.is_empty() { "there is no other voter".to_owned() } else { silent.join(", ") })
     }
 
     /// The voter of this name, or else all other voters with the most advanced one first.
-    fn candidates(&self, to: Option<&str>) -> Result<Vec<NodeId>, MemberError> {
+    fn rank_candidates(&self, to: Option<&str>) -> Result<Vec<NodeId>, MemberError> {
         if let Some(name) = to {
-            let (node, voter) = self.members.one_named(name)?;
-            return if voter { Ok(vec![node]) } else { refused(format!("{name} is not a voter")) };
+            let (node, voter) = self.members.find_unique_by_name(name)?;
+            return if voter { Ok(vec![node]) } else { refused_error(format!("{name} is not a voter")) };
         }
         let mut others: Vec<_> = self.members.next_voters().into_iter().filter(|node| *node != self.node).collect();
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
-        others.sort_by_key(|node| Reverse(matched(&metrics, *node)));
+        others.sort_by_key(|node| Reverse(matched_index(&metrics, *node)));
         Ok(others)
     }
 }

@@ -48,15 +48,15 @@ impl Members {
     }
 
     /// The members with this name, and whether each votes. There are two during a replacement.
-    pub(crate) fn named(&self, name: &str) -> Vec<(NodeId, Member, bool)> {
+    pub(crate) fn find_by_name(&self, name: &str) -> Vec<(NodeId, Member, bool)> {
         let mut all = self.all();
         all.retain(|(_, member, _)| member.name == name);
         all
     }
 
     /// The ID of the only member with this name, and whether it votes.
-    pub(crate) fn one_named(&self, name: &str) -> Result<(NodeId, bool), MemberError> {
-        match self.named(name).as_slice() {
+    pub(crate) fn find_unique_by_name(&self, name: &str) -> Result<(NodeId, bool), MemberError> {
+        match self.find_by_name(name).as_slice() {
             [(node, _, voter)] => Ok((*node, *voter)),
             [] => Err(MemberError::Unknown { name: name.to_owned() }),
             _ => {
@@ -67,7 +67,7 @@ impl Members {
     }
 
     /// The leader, if it is known and is not this replica.
-    pub(crate) fn other_leader(&self) -> Option<(NodeId, Member)> {
+    pub(crate) fn remote_leader(&self) -> Option<(NodeId, Member)> {
         let metrics = self.0.metrics();
         let metrics = metrics.borrow();
         let leader = metrics.current_leader.filter(|leader| *leader != metrics.id)?;
@@ -77,6 +77,6 @@ impl Members {
 }
 
 /// The last index that a member's log is known to share with the leader's.
-pub(crate) fn matched(metrics: &RaftMetrics<NodeId, Member>, node: NodeId) -> Option<u64> {
+pub(crate) fn matched_index(metrics: &RaftMetrics<NodeId, Member>, node: NodeId) -> Option<u64> {
     metrics.replication.as_ref()?.get(&node)?.map(|id| id.index)
 }

@@ -12,13 +12,13 @@
 //! | `join_client` | identifies replicas that are not members yet, and asks them to join |
 //! | `transport` | sends openraft's appends, votes and snapshots |
 
-mod inviter;
+mod join_client;
 pub(crate) mod members;
 mod peers;
 pub(crate) mod refusal;
 mod transport;
 pub(crate) mod wire;
 
-pub(crate) use inviter::Inviter;
+pub(crate) use join_client::JoinClient;
 pub(crate) use peers::{CallError, Peers};
 pub(crate) use transport::Network;

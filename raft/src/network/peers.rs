@@ -16,7 +16,7 @@ use tokio::runtime::Handle;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
-use crate::config::MESSAGE_BYTES;
+use crate::config::MESSAGE_BYTES_MAX;
 use crate::types::{ClusterId, NodeId};
 
 /// The connections to the other replicas, and the cluster that messages name. Clones share the state.
@@ -28,7 +28,7 @@ use crate::types::{ClusterId, NodeId};
 pub(crate) struct Peers {
     /// The cluster's id; 0 before this replica belongs to one.
     cluster: Arc<AtomicU64>,
-    channels: Arc<Mutex<HashMap<(String, Use), Channel>>>,
+    channels: Arc<Mutex<HashMap<(String, ChannelKind), Channel>>>,
     connect: Connect,
     connect_timeout: Duration,
     /// Raft's runtime. The connections run on it even if a request on a busier runtime needs one first.
@@ -36,20 +36,20 @@ pub(crate) struct Peers {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Use {
+enum ChannelKind {
     Messages,
     Bulk,
 }
 
-impl Use {
+impl ChannelKind {
     /// The idle time before a peer is pinged, and the ping's timeout. After a timeout the connection is reopened, and
     /// the data in flight is sent again.
     ///
     /// A ping queues behind at most [`WINDOW_BYTES`] of data, so bulk data arrives over any link of at least 7 kB/s.
-    fn keep_alive(self) -> (Duration, Duration) {
+    fn keep_alive_timings(self) -> (Duration, Duration) {
         match self {
-            Use::Messages => (Duration::from_secs(2), Duration::from_secs(2)),
-            Use::Bulk => (Duration::from_secs(2), Duration::from_secs(20)),
+            ChannelKind::Messages => (Duration::from_secs(2), Duration::from_secs(2)),
+            ChannelKind::Bulk => (Duration::from_secs(2), Duration::from_secs(20)),
         }
     }
 }
@@ -74,26 +74,26 @@ impl Peers {
         self.cluster.store(cluster.0, Ordering::Release);
     }
 
-    pub(crate) fn route(&self, target: NodeId) -> pb::Route {
+    pub(crate) fn route_to(&self, target: NodeId) -> pb::Route {
         pb::Route { cluster: self.cluster.load(Ordering::Acquire), target }
     }
 
-    pub(crate) fn messages(&self, address: &str) -> Result<PeerClient<Channel>, Status> {
-        self.client(address, Use::Messages)
+    pub(crate) fn message_client(&self, address: &str) -> Result<PeerClient<Channel>, Status> {
+        self.client(address, ChannelKind::Messages)
     }
 
     /// A client on the connection for snapshots and large appends.
-    pub(crate) fn bulk(&self, address: &str) -> Result<PeerClient<Channel>, Status> {
-        self.client(address, Use::Bulk)
+    pub(crate) fn bulk_client(&self, address: &str) -> Result<PeerClient<Channel>, Status> {
+        self.client(address, ChannelKind::Bulk)
     }
 
-    fn client(&self, address: &str, of: Use) -> Result<PeerClient<Channel>, Status> {
+    fn client(&self, address: &str, of: ChannelKind) -> Result<PeerClient<Channel>, Status> {
         let mut channels = self.channels.lock();
         let key = (address.to_owned(), of);
         let channel = if let Some(channel) = channels.get(&key) {
             channel.clone()
         } else {
-            let (idle, answer) = of.keep_alive();
+            let (idle, answer) = of.keep_alive_timings();
             let endpoint = Endpoint::from_shared(format!("http://{address}"))
                 .map_err(|error| Status::invalid_argument(format!("{address}: {error}")))?
                 .connect_timeout(self.connect_timeout)
@@ -107,7 +107,9 @@ impl Peers {
             channels.insert(key, channel.clone());
             channel
         };
-        Ok(PeerClient::new(channel).max_decoding_message_size(MESSAGE_BYTES).max_encoding_message_size(MESSAGE_BYTES))
+        Ok(PeerClient::new(channel)
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(MESSAGE_BYTES_MAX))
     }
 }
 
@@ -122,7 +124,7 @@ pub(crate) enum CallError {
 
 impl CallError {
     /// A replica answers `FailedPrecondition` to a message that is meant for another cluster or replica.
-    pub(crate) fn of(status: &Status) -> CallError {
+    pub(crate) fn from_status(status: &Status) -> CallError {
         let refused = matches!(status.code(), Code::FailedPrecondition | Code::InvalidArgument);
         let text = with_causes(status);
         if refused || never_sent(status) { CallError::NotDone(text) } else { CallError::Unknown(text) }

@@ -6,7 +6,7 @@ use holdfast_statemachine::rules::Rules;
 
 use crate::error::{MemberError, ProposeError};
 
-pub(crate) fn of_proposal(error: &ProposeError) -> Refused {
+pub(crate) fn encode_propose_error(error: &ProposeError) -> Refused {
     let mut refused = Refused { message: error.to_string(), ..Refused::default() };
     let reason = match error {
         ProposeError::NotLeader { leader } => {
@@ -39,7 +39,7 @@ pub(crate) fn of_proposal(error: &ProposeError) -> Refused {
     refused
 }
 
-pub(crate) fn propose_error_of(refused: Refused) -> ProposeError {
+pub(crate) fn decode_propose_error(refused: Refused) -> ProposeError {
     let number = |n: u64| usize::try_from(n).unwrap_or(usize::MAX);
     match refused.reason() {
         Reason::NotLeader => ProposeError::NotLeader { leader: Some(refused.leader).filter(|node| *node != 0) },
@@ -62,7 +62,7 @@ pub(crate) fn propose_error_of(refused: Refused) -> ProposeError {
     }
 }
 
-pub(crate) fn of_member_change(error: MemberError) -> Refused {
+pub(crate) fn encode_member_error(error: MemberError) -> Refused {
     let mut refused = Refused::default();
     let (reason, message) = match error {
         MemberError::Unknown { name } => (Reason::Unspecified, name),
@@ -80,9 +80,9 @@ pub(crate) fn of_member_change(error: MemberError) -> Refused {
     refused
 }
 
-/// The error from which [`of_member_change`] made a refusal. `None`: the replica asked does not lead, and the request
+/// The error from which [`encode_member_error`] made a refusal. `None`: the replica asked does not lead, and the request
 /// is to be repeated.
-pub(crate) fn member_error_of(refused: &Refused) -> Option<MemberError> {
+pub(crate) fn decode_member_error(refused: &Refused) -> Option<MemberError> {
     let why = refused.message.clone();
     match refused.reason() {
         Reason::NotLeader | Reason::NotReady => None,

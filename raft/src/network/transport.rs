@@ -26,7 +26,7 @@ use tonic::{Code, Status};
 use super::peers::Peers;
 use super::wire;
 use crate::log::Unsynced;
-use crate::snapshot::{Transfers, set_aside_if_broken};
+use crate::snapshot::{SnapshotTransfers, set_aside_if_broken};
 use crate::storage::applied::Applied;
 use crate::telemetry::Telemetry;
 use crate::time::deadline::millis;
@@ -52,7 +52,7 @@ pub(crate) struct Network {
     /// Records every append that a peer acknowledges.
     pub(crate) lease: Arc<LeaderLease>,
     /// Records every snapshot transfer.
-    pub(crate) transfers: Arc<Transfers>,
+    pub(crate) transfers: Arc<SnapshotTransfers>,
     /// A commit index among these entries is not sent to any peer.
     pub(crate) unsynced: Unsynced,
     pub(crate) heartbeat: Duration,
@@ -72,16 +72,17 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
     async fn new_client(&mut self, target: NodeId, member: &Member) -> PeerNetwork {
         let answers = Arc::new(AtomicBool::new(true));
-        let round_trip = self.telemetry.metrics.round_trip(&member.name);
-        let peer = Peer { network: self.clone(), address: member.address.clone(), target, answers, round_trip };
-        PeerNetwork { peer, on_its_way: None, accepted: None, delayed: None }
+        let round_trip = self.telemetry.metrics.round_trip_histogram(&member.name);
+        let peer =
+            Peer { network: self.clone(), address: member.address.clone(), target, is_reachable: answers, round_trip };
+        PeerNetwork { peer, in_flight: None, accepted: None, delayed: None }
     }
 }
 
 /// openraft's client of one peer.
 pub struct PeerNetwork {
     peer: Peer,
-    on_its_way: Option<InFlightAppend>,
+    in_flight: Option<InFlightAppend>,
     /// The vote and the last entry of the latest append, if that had entries and the peer accepted them.
     accepted: Option<(Vote, Option<LogId>)>,
     /// Dropping this cancels a deferred commit notice.
@@ -94,7 +95,7 @@ struct Peer {
     address: String,
     target: NodeId,
     /// Whether the last append got a response.
-    answers: Arc<AtomicBool>,
+    is_reachable: Arc<AtomicBool>,
     round_trip: Histogram,
 }
 
@@ -110,7 +111,7 @@ struct InFlightAppend {
     prev: Option<LogId>,
     /// The last entry that the peer has if it accepts the append.
     last: Option<LogId>,
-    size: Size,
+    size: AppendSize,
     /// The one task that sends it. Dropping this aborts the task.
     answer: JoinSet<Result<AppendEntriesResponse<NodeId>, RpcError>>,
 }
@@ -122,48 +123,48 @@ impl PeerNetwork {
     ///
     /// openraft 0.9.25 follows each commit with such an append, and the next entries wait for its answer
     /// (`ReplicationCore::process_event`). That doubles the calls of a busy leader.
-    fn send_later(&mut self, request: AppendEntriesRequest<TypeConfig>) {
+    fn defer_commit_notice(&mut self, request: AppendEntriesRequest<TypeConfig>) {
         let (peer, (delayed, withdrawn)) = (self.peer.clone(), oneshot::channel());
         self.delayed = Some(delayed);
         tokio::spawn(async move {
             if tokio::time::timeout(COMMIT_DELAY, withdrawn).await.is_err() {
                 // If this fails, the next heartbeat has the commit index, and openraft gets its answer.
-                drop(tokio::time::timeout(peer.network.lease_time, peer.append(request, Size::Small)).await);
+                drop(tokio::time::timeout(peer.network.lease_time, peer.append(request, AppendSize::Small)).await);
             }
         });
     }
 
     /// Sends an append, or waits for the response to the one in flight. Heartbeats continue during a bulk append.
-    async fn append(
+    async fn send_or_await_append(
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
     ) -> Result<AppendEntriesResponse<NodeId>, RpcError> {
         let (vote, prev) = (request.vote, request.prev_log_id);
         // A heartbeat must neither cancel the entries in flight nor consume their response, which openraft asks for
         // again.
-        if request.entries.is_empty()
-            && self.on_its_way.as_ref().is_some_and(|it| it.vote == vote && it.last != it.prev)
+        if request.entries.is_empty() && self.in_flight.as_ref().is_some_and(|it| it.vote == vote && it.last != it.prev)
         {
-            return self.peer.append(request, Size::Small).await;
+            return self.peer.append(request, AppendSize::Small).await;
         }
         let wanted = request.entries.last().map_or(prev, |entry| Some(entry.log_id));
         // openraft 0.9.25 panics at a partial success without an entry (`ReplicationHandler::update_matching`).
-        let says_enough = |append: &InFlightAppend| append.last.is_some() || wanted.is_none();
-        let repeated = self.on_its_way.take();
-        let repeated = repeated.filter(|append| (append.vote, append.prev) == (vote, prev) && says_enough(append));
-        let append = self.on_its_way.insert(repeated.unwrap_or_else(|| {
-            let (peer, size, mut answer) = (self.peer.clone(), Size::of(&request.entries), JoinSet::new());
+        let is_reusable = |append: &InFlightAppend| append.last.is_some() || wanted.is_none();
+        let repeated = self.in_flight.take();
+        let repeated = repeated.filter(|append| (append.vote, append.prev) == (vote, prev) && is_reusable(append));
+        let append = self.in_flight.insert(repeated.unwrap_or_else(|| {
+            let (peer, size, mut answer) =
+                (self.peer.clone(), AppendSize::from_entries(&request.entries), JoinSet::new());
             answer.spawn(async move { peer.append(request, size).await });
             InFlightAppend { vote, prev, last: wanted, size, answer }
         }));
         let answer = tokio::select! {
             answer = append.answer.join_next() => answer,
-            () = self.peer.send_heartbeats(vote), if append.size == Size::Bulk => {
+            () = self.peer.send_heartbeats(vote), if append.size == AppendSize::Bulk => {
                 unreachable!("heartbeats do not end by themselves")
             }
         };
         let last = append.last;
-        self.on_its_way = None;
+        self.in_flight = None;
         match answer {
             // openraft may retry with more entries than the append in flight had.
             Some(Ok(Ok(AppendEntriesResponse::Success))) if last < wanted => {
@@ -178,27 +179,27 @@ impl PeerNetwork {
 
 /// The size of an append, which decides over which connection it is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Size {
+enum AppendSize {
     Small,
     Bulk,
 }
 
-impl Size {
-    fn of(entries: &[Entry]) -> Size {
+impl AppendSize {
+    fn from_entries(entries: &[Entry]) -> AppendSize {
         let bytes = |entry: &Entry| match &entry.payload {
             EntryPayload::Normal(proposal) => proposal.bytes.len(),
             EntryPayload::Blank | EntryPayload::Membership(_) => 0,
         };
-        if entries.iter().map(bytes).sum::<usize>() < BULK_BYTES { Size::Small } else { Size::Bulk }
+        if entries.iter().map(bytes).sum::<usize>() < BULK_BYTES { AppendSize::Small } else { AppendSize::Bulk }
     }
 }
 
 impl Peer {
     fn route(&self) -> pb::Route {
-        self.network.peers.route(self.target)
+        self.network.peers.route_to(self.target)
     }
 
-    fn error<E: std::error::Error>(&self, status: &Status) -> RpcError<E> {
+    fn to_rpc_error<E: std::error::Error>(&self, status: &Status) -> RpcError<E> {
         let error = AnyError::error(format!("{}: {:?}: {}", self.address, status.code(), status.message()));
         match status.code() {
             Code::Unavailable | Code::FailedPrecondition | Code::Unimplemented => {
@@ -208,46 +209,50 @@ impl Peer {
         }
     }
 
-    fn timeout<E: std::error::Error>(&self, action: RPCTypes, timeout: Duration) -> RpcError<E> {
+    fn timeout_error<E: std::error::Error>(&self, action: RPCTypes, timeout: Duration) -> RpcError<E> {
         RPCError::Timeout(Timeout { action, id: self.network.node, target: self.target, timeout })
     }
 
     async fn append(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
-        size: Size,
+        size: AppendSize,
     ) -> Result<AppendEntriesResponse<NodeId>, RpcError> {
         if let Some(commit) = request.leader_commit {
-            let synced = self.network.unsynced.synced(commit.index).await;
+            let synced = self.network.unsynced.wait_until_synced(commit.index).await;
             synced.map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))?;
         }
         let term = request.vote.leader_id.term;
         let sent = Instant::now();
-        if self.network.lease.is_silent(term, sent) {
-            return Err(self.error(&Status::unavailable("this leader has no quorum and is stepping down")));
+        if self.network.lease.are_appends_paused(term, sent) {
+            return Err(self.to_rpc_error(&Status::unavailable("this leader has no quorum and is stepping down")));
         }
-        let (leader_ms, progress) = (millis(sent - self.network.started), self.progress(term));
-        let request = wire::append_request(request, self.route(), leader_ms, progress);
+        let (leader_ms, progress) = (millis(sent - self.network.started), self.leader_progress(term));
+        let request = wire::encode_append_request(request, self.route(), leader_ms, progress);
         let request = request.map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
         let peers = &self.network.peers;
-        let client = if size == Size::Bulk { peers.bulk(&self.address) } else { peers.messages(&self.address) };
-        let mut client = client.map_err(|status| self.error(&status))?;
+        let client = if size == AppendSize::Bulk {
+            peers.bulk_client(&self.address)
+        } else {
+            peers.message_client(&self.address)
+        };
+        let mut client = client.map_err(|status| self.to_rpc_error(&status))?;
         let response = client.append(request).await;
-        self.log_whether_it_answers(response.as_ref().err());
-        let response = response.map_err(|status| self.error(&status))?.into_inner();
+        self.log_reachability_change(response.as_ref().err());
+        let response = response.map_err(|status| self.to_rpc_error(&status))?.into_inner();
         self.round_trip.observe(sent.elapsed().as_secs_f64());
-        self.network.lease.set_clock(self.target, response.clock);
-        let response = wire::append_response_of(response).map_err(|status| self.error(&status))?;
+        self.network.lease.set_peer_clock(self.target, response.clock);
+        let response = wire::decode_append_response(response).map_err(|status| self.to_rpc_error(&status))?;
         if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
-            self.network.lease.answered(self.target, term, sent);
+            self.network.lease.record_ack(self.target, term, sent);
         }
         Ok(response)
     }
 
     /// openraft logs every failed append as an error. This logs only when a peer becomes unreachable or reachable.
-    fn log_whether_it_answers(&self, failure: Option<&Status>) {
+    fn log_reachability_change(&self, failure: Option<&Status>) {
         let answers = failure.is_none();
-        if self.answers.swap(answers, Ordering::Relaxed) == answers {
+        if self.is_reachable.swap(answers, Ordering::Relaxed) == answers {
             return;
         }
         if let Some(status) = failure {
@@ -259,22 +264,22 @@ impl Peer {
 
     /// This replica's progress as the leader of `term`. `None` if the peer has not responded yet, or if another replica
     /// may be the leader and may have acknowledged more.
-    fn progress(&self, term: u64) -> Option<pb::Progress> {
+    fn leader_progress(&self, term: u64) -> Option<pb::Progress> {
         let network = &self.network;
         // This is read first, so that everything else is sampled after the peer sent that response.
-        let answered = network.lease.clock(self.target)?;
+        let answered = network.lease.peer_clock(self.target)?;
         // An applied entry of its own term proves that it has applied all that earlier leaders acknowledged.
         let applied = network.applied.borrow().log_id.filter(|id| id.leader_id.term == term)?.index;
         let raft = network.raft.upgrade()?;
         let metrics = raft.get()?.server_metrics();
         let metrics = metrics.borrow();
         let now = Instant::now();
-        let renewed = network.lease.renewed(network.node, term, metrics.membership_config.membership(), now)?;
+        let renewed = network.lease.renewed_at(network.node, term, metrics.membership_config.membership(), now)?;
         (now < renewed + network.lease_time).then_some(pb::Progress { answered, applied })
     }
 
     /// Whether openraft is running and still leads with this vote.
-    async fn still_leads(&self, vote: Vote) -> bool {
+    async fn is_still_leader(&self, vote: Vote) -> bool {
         let raft = self.network.raft.upgrade();
         let Some(raft) = raft.as_ref().and_then(|raft| raft.get()) else { return false };
         let asked = raft.with_raft_state(move |state| *state.vote_ref() == vote);
@@ -293,14 +298,14 @@ impl Peer {
         loop {
             ticks.tick().await;
             while unanswered.try_join_next().is_some() {}
-            if unanswered.len() == HEARTBEATS_MAX || !self.still_leads(vote).await {
+            if unanswered.len() == HEARTBEATS_MAX || !self.is_still_leader(vote).await {
                 continue;
             }
             // An append without entries or a previous one conflicts with no log and commits nothing.
             let heartbeat = AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
             let peer = self.clone();
             unanswered.spawn(async move {
-                if let Err(error) = peer.append(heartbeat, Size::Small).await {
+                if let Err(error) = peer.append(heartbeat, AppendSize::Small).await {
                     tracing::debug!(target = peer.target, %error, "a heartbeat failed during a bulk transfer");
                 }
             });
@@ -314,34 +319,35 @@ impl Peer {
     ) -> Result<SnapshotResponse<NodeId>, StreamingError<TypeConfig, Fatal<NodeId>>> {
         // After `Unreachable`, openraft 0.9.25 waits before it sends the snapshot again. After any other error it does
         // not wait (`ReplicationCore::main`).
-        let failed =
-            |status: &Status| StreamingError::Unreachable(Unreachable::new(&self.error::<Fatal<NodeId>>(status)));
+        let failed = |status: &Status| {
+            StreamingError::Unreachable(Unreachable::new(&self.to_rpc_error::<Fatal<NodeId>>(status)))
+        };
         let _transfer = self.network.transfers.begin(self.target, snapshot.meta.last_log_id.map_or(0, |id| id.index));
-        let (file, size) = open(&snapshot.snapshot.path)?;
+        let (file, size) = open_snapshot_file(&snapshot.snapshot.path)?;
         let head = pb::SnapshotHead {
             route: Some(self.route()),
-            ballot: Some(wire::ballot(&vote)),
-            last_log: snapshot.meta.last_log_id.as_ref().map(wire::log_id),
-            membership: wire::membership(&snapshot.meta.last_membership)
+            ballot: Some(wire::encode_vote(&vote)),
+            last_log: snapshot.meta.last_log_id.as_ref().map(wire::encode_log_id),
+            membership: wire::encode_membership(&snapshot.meta.last_membership)
                 .map_err(|error| failed(&Status::internal(error.to_string())))?
                 .into(),
             snapshot_id: snapshot.meta.snapshot_id.clone(),
             size,
         };
-        let mut client = self.network.peers.bulk(&self.address).map_err(|status| failed(&status))?;
+        let mut client = self.network.peers.bulk_client(&self.address).map_err(|status| failed(&status))?;
         let began = Instant::now();
-        let response = client.snapshot(snapshot_parts(head, file, *snapshot.snapshot.clone())).await;
+        let response = client.snapshot(stream_snapshot_parts(head, file, *snapshot.snapshot.clone())).await;
         let response = match response {
             Ok(response) => response.into_inner(),
             Err(status) => {
                 if status.code() == Code::DataLoss {
-                    recheck(*snapshot.snapshot).await;
+                    recheck_rejected_snapshot(*snapshot.snapshot).await;
                 }
                 return Err(failed(&status));
             }
         };
         self.network.telemetry.metrics.snapshot_send.observe(began.elapsed().as_secs_f64());
-        Ok(SnapshotResponse::new(wire::vote_of(response.ballot).map_err(|status| failed(&status))?))
+        Ok(SnapshotResponse::new(wire::decode_vote(response.ballot).map_err(|status| failed(&status))?))
     }
 }
 
@@ -349,14 +355,14 @@ impl Peer {
 ///
 /// A file that cannot be opened now may be readable later, for example if this process has too many open files. With a
 /// storage error openraft would stop permanently.
-fn open(path: &Path) -> Result<(std::fs::File, u64), StreamingError<TypeConfig, Fatal<NodeId>>> {
+fn open_snapshot_file(path: &Path) -> Result<(std::fs::File, u64), StreamingError<TypeConfig, Fatal<NodeId>>> {
     let opened = std::fs::File::open(path).and_then(|file| file.metadata().map(|metadata| (file, metadata.len())));
     opened.map_err(|error| StreamingError::Unreachable(Unreachable::new(&error)))
 }
 
 /// Verifies a snapshot that its receiver reported as corrupt. If the local file is corrupt too, it is set aside, or it
 /// would be resent forever.
-async fn recheck(file: SnapshotFile) {
+async fn recheck_rejected_snapshot(file: SnapshotFile) {
     match tokio::task::spawn_blocking(move || set_aside_if_broken(&file)).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::error!(%error, "cannot set aside a snapshot reported as corrupt"),
@@ -366,7 +372,7 @@ async fn recheck(file: SnapshotFile) {
 
 /// The head of a snapshot, then the bytes of its file. If the file cannot be read the stream ends early, and the
 /// receiver refuses it because the head says how long it is.
-fn snapshot_parts(
+fn stream_snapshot_parts(
     head: pb::SnapshotHead,
     file: std::fs::File,
     name: SnapshotFile,
@@ -398,12 +404,12 @@ impl RaftNetwork<TypeConfig> for PeerNetwork {
         if self.accepted.take() == Some((vote, request.prev_log_id)) && last.is_none() {
             // This only repeats what the peer has just acknowledged. It confirms no read, because openraft 0.9.25 makes
             // new clients for that (`RaftCore::handle_check_is_leader_request`), and it does not renew the lease.
-            self.send_later(request);
+            self.defer_commit_notice(request);
             return Ok(AppendEntriesResponse::Success);
         }
         self.delayed = None;
         // There is no timeout here, because openraft bounds the time of this call itself.
-        let response = self.append(request).await?;
+        let response = self.send_or_await_append(request).await?;
         if last.is_some() && response.is_success() {
             self.accepted = Some((vote, last));
         }
@@ -416,12 +422,13 @@ impl RaftNetwork<TypeConfig> for PeerNetwork {
         option: RPCOption,
     ) -> Result<VoteResponse<NodeId>, RpcError> {
         let peer = &self.peer;
-        let request = wire::vote_request(&request, peer.route());
-        let mut client = peer.network.peers.messages(&peer.address).map_err(|status| peer.error(&status))?;
+        let request = wire::encode_vote_request(&request, peer.route());
+        let mut client =
+            peer.network.peers.message_client(&peer.address).map_err(|status| peer.to_rpc_error(&status))?;
         let response = tokio::time::timeout(option.hard_ttl(), client.vote(request)).await;
-        let response = response.map_err(|_| peer.timeout(RPCTypes::Vote, option.hard_ttl()))?;
-        let response = response.map_err(|status| peer.error(&status))?;
-        wire::vote_response_of(&response.into_inner()).map_err(|status| peer.error(&status))
+        let response = response.map_err(|_| peer.timeout_error(RPCTypes::Vote, option.hard_ttl()))?;
+        let response = response.map_err(|status| peer.to_rpc_error(&status))?;
+        wire::decode_vote_response(&response.into_inner()).map_err(|status| peer.to_rpc_error(&status))
     }
 
     async fn full_snapshot(
@@ -432,7 +439,7 @@ impl RaftNetwork<TypeConfig> for PeerNetwork {
         option: RPCOption,
     ) -> Result<SnapshotResponse<NodeId>, StreamingError<TypeConfig, Fatal<NodeId>>> {
         let timeout = option.hard_ttl();
-        self.on_its_way = None;
+        self.in_flight = None;
         let peer = &self.peer;
         tokio::select! {
             closed = cancel => Err(closed.into()),
@@ -456,7 +463,7 @@ mod tests {
     #[test]
     fn a_snapshot_that_cannot_be_opened_is_sent_later() {
         let directory = tempfile::tempdir().expect("a directory");
-        let missing = open(&directory.path().join("snapshot")).err();
+        let missing = open_snapshot_file(&directory.path().join("snapshot")).err();
         assert!(matches!(missing, Some(StreamingError::Unreachable(_))), "{missing:?}");
     }
 }

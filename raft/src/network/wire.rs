@@ -14,58 +14,58 @@ use crate::log::{RecordKind, RecordPayload};
 use crate::status::Build;
 use crate::types::{Entry, LogId, NodeId, StoredMembership, TypeConfig, Vote};
 
-fn missing(field: &'static str) -> Status {
+fn missing_field_error(field: &'static str) -> Status {
     Status::invalid_argument(format!("{field} is missing"))
 }
 
-fn invalid(error: impl std::fmt::Display) -> Status {
+fn invalid_argument_error(error: impl std::fmt::Display) -> Status {
     Status::invalid_argument(error.to_string())
 }
 
-pub(crate) fn ballot(vote: &Vote) -> pb::Ballot {
+pub(crate) fn encode_vote(vote: &Vote) -> pb::Ballot {
     pb::Ballot { term: vote.leader_id.term, node: vote.leader_id.node_id, committed: vote.committed }
 }
 
-pub(crate) fn vote_of(ballot: Option<pb::Ballot>) -> Result<Vote, Status> {
-    let ballot = ballot.ok_or_else(|| missing("ballot"))?;
+pub(crate) fn decode_vote(ballot: Option<pb::Ballot>) -> Result<Vote, Status> {
+    let ballot = ballot.ok_or_else(|| missing_field_error("ballot"))?;
     let new = if ballot.committed { Vote::new_committed } else { Vote::new };
     Ok(new(ballot.term, ballot.node))
 }
 
-pub(crate) fn log_id(id: &LogId) -> pb::LogId {
+pub(crate) fn encode_log_id(id: &LogId) -> pb::LogId {
     pb::LogId { term: id.leader_id.term, node: id.leader_id.node_id, index: id.index }
 }
 
-pub(crate) fn log_id_of(id: &pb::LogId) -> LogId {
+pub(crate) fn decode_log_id(id: &pb::LogId) -> LogId {
     LogId::new(CommittedLeaderId::new(id.term, id.node), id.index)
 }
 
-pub(crate) fn vote_request(request: &VoteRequest<NodeId>, route: pb::Route) -> pb::VoteRequest {
+pub(crate) fn encode_vote_request(request: &VoteRequest<NodeId>, route: pb::Route) -> pb::VoteRequest {
     pb::VoteRequest {
         route: Some(route),
-        ballot: Some(ballot(&request.vote)),
-        last_log: request.last_log_id.as_ref().map(log_id),
+        ballot: Some(encode_vote(&request.vote)),
+        last_log: request.last_log_id.as_ref().map(encode_log_id),
     }
 }
 
-pub(crate) fn vote_request_of(request: &pb::VoteRequest) -> Result<VoteRequest<NodeId>, Status> {
-    Ok(VoteRequest::new(vote_of(request.ballot)?, request.last_log.as_ref().map(log_id_of)))
+pub(crate) fn decode_vote_request(request: &pb::VoteRequest) -> Result<VoteRequest<NodeId>, Status> {
+    Ok(VoteRequest::new(decode_vote(request.ballot)?, request.last_log.as_ref().map(decode_log_id)))
 }
 
-pub(crate) fn vote_response(response: &VoteResponse<NodeId>) -> pb::VoteResponse {
+pub(crate) fn encode_vote_response(response: &VoteResponse<NodeId>) -> pb::VoteResponse {
     pb::VoteResponse {
-        ballot: Some(ballot(&response.vote)),
+        ballot: Some(encode_vote(&response.vote)),
         granted: response.vote_granted,
-        last_log: response.last_log_id.as_ref().map(log_id),
+        last_log: response.last_log_id.as_ref().map(encode_log_id),
     }
 }
 
-pub(crate) fn vote_response_of(response: &pb::VoteResponse) -> Result<VoteResponse<NodeId>, Status> {
-    let vote = vote_of(response.ballot)?;
-    Ok(VoteResponse::new(vote, response.last_log.as_ref().map(log_id_of), response.granted))
+pub(crate) fn decode_vote_response(response: &pb::VoteResponse) -> Result<VoteResponse<NodeId>, Status> {
+    let vote = decode_vote(response.ballot)?;
+    Ok(VoteResponse::new(vote, response.last_log.as_ref().map(decode_log_id), response.granted))
 }
 
-pub(crate) fn append_request(
+pub(crate) fn encode_append_request(
     request: AppendEntriesRequest<TypeConfig>,
     route: pb::Route,
     leader_ms: u64,
@@ -73,17 +73,17 @@ pub(crate) fn append_request(
 ) -> std::io::Result<pb::AppendRequest> {
     Ok(pb::AppendRequest {
         route: Some(route),
-        ballot: Some(ballot(&request.vote)),
-        previous: request.prev_log_id.as_ref().map(log_id),
-        entries: request.entries.into_iter().map(log_entry).collect::<std::io::Result<_>>()?,
-        committed: request.leader_commit.as_ref().map(log_id),
+        ballot: Some(encode_vote(&request.vote)),
+        previous: request.prev_log_id.as_ref().map(encode_log_id),
+        entries: request.entries.into_iter().map(encode_log_entry).collect::<std::io::Result<_>>()?,
+        committed: request.leader_commit.as_ref().map(encode_log_id),
         leader_ms,
         progress,
     })
 }
 
-fn log_entry(entry: Entry) -> std::io::Result<pb::LogEntry> {
-    let id = log_id(&entry.log_id);
+fn encode_log_entry(entry: Entry) -> std::io::Result<pb::LogEntry> {
+    let id = encode_log_id(&entry.log_id);
     let kind = match &entry.payload {
         EntryPayload::Blank => pb::log_entry::Kind::Blank,
         EntryPayload::Normal(_) => pb::log_entry::Kind::Proposal,
@@ -93,99 +93,99 @@ fn log_entry(entry: Entry) -> std::io::Result<pb::LogEntry> {
     Ok(pb::LogEntry { id: Some(id), kind: kind.into(), payload })
 }
 
-pub(crate) fn append_request_of(request: pb::AppendRequest) -> Result<AppendEntriesRequest<TypeConfig>, Status> {
+pub(crate) fn decode_append_request(request: pb::AppendRequest) -> Result<AppendEntriesRequest<TypeConfig>, Status> {
     Ok(AppendEntriesRequest {
-        vote: vote_of(request.ballot)?,
-        prev_log_id: request.previous.as_ref().map(log_id_of),
-        entries: request.entries.into_iter().map(log_entry_of).collect::<Result<_, _>>()?,
-        leader_commit: request.committed.as_ref().map(log_id_of),
+        vote: decode_vote(request.ballot)?,
+        prev_log_id: request.previous.as_ref().map(decode_log_id),
+        entries: request.entries.into_iter().map(decode_log_entry).collect::<Result<_, _>>()?,
+        leader_commit: request.committed.as_ref().map(decode_log_id),
     })
 }
 
-fn log_entry_of(entry: pb::LogEntry) -> Result<Entry, Status> {
+fn decode_log_entry(entry: pb::LogEntry) -> Result<Entry, Status> {
     let kind = match entry.kind() {
         pb::log_entry::Kind::Blank => RecordKind::Blank,
         pb::log_entry::Kind::Proposal => RecordKind::Proposal,
         pb::log_entry::Kind::Membership => RecordKind::Membership,
     };
-    let id = entry.id.as_ref().map(log_id_of).ok_or_else(|| missing("id"))?;
-    RecordPayload { kind, bytes: entry.payload }.into_entry(id).map_err(invalid)
+    let id = entry.id.as_ref().map(decode_log_id).ok_or_else(|| missing_field_error("id"))?;
+    RecordPayload { kind, bytes: entry.payload }.into_entry(id).map_err(invalid_argument_error)
 }
 
-pub(crate) fn append_response(response: &AppendEntriesResponse<NodeId>, clock: u64) -> pb::AppendResponse {
+pub(crate) fn encode_append_response(response: &AppendEntriesResponse<NodeId>, clock: u64) -> pb::AppendResponse {
     use pb::append_response::{Conflict, Done, Result};
     let result = match response {
         AppendEntriesResponse::Success => Result::Done(Done {}),
         // Only a transport answers `PartialSuccess`, as `PeerNetwork` does. A replica takes all entries of an append or
         // none.
         AppendEntriesResponse::PartialSuccess(_) | AppendEntriesResponse::Conflict => Result::Conflict(Conflict {}),
-        AppendEntriesResponse::HigherVote(vote) => Result::Higher(ballot(vote)),
+        AppendEntriesResponse::HigherVote(vote) => Result::Higher(encode_vote(vote)),
     };
     pb::AppendResponse { result: Some(result), clock }
 }
 
-pub(crate) fn append_response_of(response: pb::AppendResponse) -> Result<AppendEntriesResponse<NodeId>, Status> {
+pub(crate) fn decode_append_response(response: pb::AppendResponse) -> Result<AppendEntriesResponse<NodeId>, Status> {
     use pb::append_response::Result;
-    Ok(match response.result.ok_or_else(|| missing("result"))? {
+    Ok(match response.result.ok_or_else(|| missing_field_error("result"))? {
         Result::Done(_) => AppendEntriesResponse::Success,
         Result::Conflict(_) => AppendEntriesResponse::Conflict,
-        Result::Higher(ballot) => AppendEntriesResponse::HigherVote(vote_of(Some(ballot))?),
+        Result::Higher(ballot) => AppendEntriesResponse::HigherVote(decode_vote(Some(ballot))?),
     })
 }
 
-pub(crate) fn build() -> pb::Build {
-    let build = Build::this();
+pub(crate) fn encode_own_build() -> pb::Build {
+    let build = Build::current();
     pb::Build { rules: build.rules, version: build.version }
 }
 
 /// `None` if the message does not say which cluster versions the build supports.
-pub(crate) fn build_of(build: Option<pb::Build>) -> Option<Build> {
+pub(crate) fn decode_build(build: Option<pb::Build>) -> Option<Build> {
     build.filter(|build| build.rules > 0).map(|build| Build { rules: build.rules, version: build.version })
 }
 
 /// The error of the first entry of an append that has a newer format than this build reads.
-pub(crate) fn newer_entry(request: &pb::AppendRequest) -> Option<Error> {
+pub(crate) fn find_newer_format_error(request: &pb::AppendRequest) -> Option<Error> {
     request.entries.iter().find_map(|entry| {
         let source = codec::newer(Kind::LogEntry, &entry.payload)?;
-        Some(Error::entry(entry.id.map_or(0, |id| id.index), source))
+        Some(Error::undecodable_entry(entry.id.map_or(0, |id| id.index), source))
     })
 }
 
-pub(crate) fn membership(membership: &StoredMembership) -> Result<Vec<u8>, codec::CodecError> {
+pub(crate) fn encode_membership(membership: &StoredMembership) -> Result<Vec<u8>, codec::CodecError> {
     codec::encode(Kind::PeerRequest, membership)
 }
 
-pub(crate) fn membership_of(bytes: &[u8]) -> Result<StoredMembership, Status> {
-    codec::decode(Kind::PeerRequest, bytes).map_err(invalid)
+pub(crate) fn decode_membership(bytes: &[u8]) -> Result<StoredMembership, Status> {
+    codec::decode(Kind::PeerRequest, bytes).map_err(invalid_argument_error)
 }
 
 /// A digest is 16 bytes, big-endian.
-pub(crate) fn digest(digest: u128) -> bytes::Bytes {
+pub(crate) fn encode_digest(digest: u128) -> bytes::Bytes {
     digest.to_be_bytes().to_vec().into()
 }
 
 /// `None` unless there are exactly 16 bytes.
-pub(crate) fn digest_of(bytes: &[u8]) -> Option<u128> {
+pub(crate) fn decode_digest(bytes: &[u8]) -> Option<u128> {
     bytes.try_into().ok().map(u128::from_be_bytes)
 }
 
-pub(crate) fn checkpoints(checkpoints: &BTreeMap<u64, u128>) -> Vec<pb::Checkpoint> {
-    checkpoints.iter().map(|(index, sum)| pb::Checkpoint { index: *index, digest: digest(*sum) }).collect()
+pub(crate) fn encode_checkpoints(checkpoints: &BTreeMap<u64, u128>) -> Vec<pb::Checkpoint> {
+    checkpoints.iter().map(|(index, sum)| pb::Checkpoint { index: *index, digest: encode_digest(*sum) }).collect()
 }
 
 /// A checkpoint whose digest cannot be read is left out.
-pub(crate) fn checkpoints_of(checkpoints: &[pb::Checkpoint]) -> BTreeMap<u64, u128> {
-    let read = |checkpoint: &pb::Checkpoint| Some((checkpoint.index, digest_of(&checkpoint.digest)?));
+pub(crate) fn decode_checkpoints(checkpoints: &[pb::Checkpoint]) -> BTreeMap<u64, u128> {
+    let read = |checkpoint: &pb::Checkpoint| Some((checkpoint.index, decode_digest(&checkpoint.digest)?));
     checkpoints.iter().filter_map(read).collect()
 }
 
-pub(crate) fn kind_digests(kinds: &KindDigests) -> Vec<pb::KindDigest> {
-    kinds.sums().map(|(tag, sum)| pb::KindDigest { tag: tag.into(), digest: digest(sum) }).collect()
+pub(crate) fn encode_kind_digests(kinds: &KindDigests) -> Vec<pb::KindDigest> {
+    kinds.sums().map(|(tag, sum)| pb::KindDigest { tag: tag.into(), digest: encode_digest(sum) }).collect()
 }
 
 /// A part that cannot be read is left out.
-pub(crate) fn kind_digests_of(kinds: &[pb::KindDigest]) -> KindDigests {
-    let read = |kind: &pb::KindDigest| Some((u8::try_from(kind.tag).ok()?, digest_of(&kind.digest)?));
+pub(crate) fn decode_kind_digests(kinds: &[pb::KindDigest]) -> KindDigests {
+    let read = |kind: &pb::KindDigest| Some((u8::try_from(kind.tag).ok()?, decode_digest(&kind.digest)?));
     KindDigests::new(kinds.iter().filter_map(read))
 }
 
@@ -196,6 +196,6 @@ mod tests {
     #[test]
     fn checkpoints_round_trip() {
         let all = BTreeMap::from([(64, 7), (128, u128::MAX)]);
-        assert_eq!(checkpoints_of(&checkpoints(&all)), all);
+        assert_eq!(decode_checkpoints(&encode_checkpoints(&all)), all);
     }
 }

@@ -11,11 +11,11 @@ use holdfast_statemachine::{Change, Command, Ledger, Rejection, Revision, Store}
 use openraft::ServerState;
 use tokio::sync::watch;
 
-use crate::config::{MESSAGE_BYTES, NodeConfig};
+use crate::config::{MESSAGE_BYTES_MAX, NodeConfig};
 use crate::error::{Error, MemberError, ProposeError, ReadError};
 use crate::log::Segment;
-use crate::membership::{MemberChange, ask_group};
-use crate::node::formation;
+use crate::membership::{MemberChange, forward_from_non_member};
+use crate::node::bootstrap;
 use crate::node::peer_service::PeerService;
 use crate::node::replica::Replica;
 use crate::node::running::Running;
@@ -24,11 +24,11 @@ use crate::state_machine::store_writer;
 use crate::status::{MemberId, MemberStatus, Phase, Role, Status};
 use crate::telemetry::{Metrics, Traces};
 use crate::time::deadline::pause_before_retry;
-use crate::time::leader_clock::wall_clock;
+use crate::time::leader_clock::wall_clock_ms;
 use crate::types::{ClusterId, NodeId};
 
 /// How long a stopping replica waits for the append in progress. Only a hung disk takes longer.
-const APPEND_MAX: Duration = Duration::from_secs(1);
+const APPEND_DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The handle to a replica, for proposals, reads and membership changes. Clones share the replica.
 #[derive(Clone)]
@@ -65,15 +65,15 @@ impl Node {
             replica.applied.clone(),
             replica.lifecycle.clone(),
         ));
-        replica.tasks.spawn(formation::run(replica.clone(), group));
+        replica.tasks.spawn(bootstrap::run(replica.clone(), group));
         Ok(Node { replica, revision })
     }
 
     /// The service that the other replicas call. It has to be served at the address configured.
     pub fn peer_service(&self) -> PeerServer<PeerService> {
         PeerServer::new(PeerService::new(&self.replica))
-            .max_decoding_message_size(MESSAGE_BYTES)
-            .max_encoding_message_size(MESSAGE_BYTES)
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(MESSAGE_BYTES_MAX)
     }
 
     /// Waits until this replica is a cluster member and has caught up.
@@ -81,7 +81,7 @@ impl Node {
         let mut phase = self.replica.phase.subscribe();
         let member = phase.wait_for(|phase| *phase == Phase::Member);
         if !matches!(tokio::time::timeout_at(deadline.into(), member).await, Ok(Ok(_))) {
-            return Err(ReadError::NotReady { why: self.replica.not_ready() });
+            return Err(ReadError::NotReady { why: self.replica.not_ready_reason() });
         }
         self.read_index(deadline).await
     }
@@ -89,24 +89,24 @@ impl Node {
     /// Proposes these commands as part of one log entry, and waits until the leader has applied it. A follower forwards
     /// them. The commands of one call are never split over several entries.
     pub async fn propose(&self, commands: Vec<Command>, deadline: Instant) -> Result<Proposed, ProposeError> {
-        let not_ready = || ProposeError::NotReady { why: self.replica.not_ready() };
+        let not_ready = || ProposeError::NotReady { why: self.replica.not_ready_reason() };
         let proposer = &self.replica.running().ok_or_else(not_ready)?.proposer;
-        let pending = self.metrics().proposing();
-        pending.end(proposer.propose(commands, deadline).await)
+        let pending = self.metrics().track_proposal();
+        pending.record_result(proposer.propose(commands, deadline).await)
     }
 
     /// As [`propose`](Node::propose), but only if this replica leads.
     pub async fn propose_here(&self, commands: Vec<Command>, deadline: Instant) -> Result<Proposed, ProposeError> {
-        let not_ready = || ProposeError::NotReady { why: self.replica.not_ready() };
+        let not_ready = || ProposeError::NotReady { why: self.replica.not_ready_reason() };
         let proposer = &self.replica.running().ok_or_else(not_ready)?.proposer;
-        let pending = self.metrics().proposing();
-        pending.end(proposer.propose_here(commands, deadline).await)
+        let pending = self.metrics().track_proposal();
+        pending.record_result(proposer.propose_as_leader(commands, deadline).await)
     }
 
     /// Waits until the local ledger has everything committed before the call, so that a following read is linearizable.
     pub async fn read_index(&self, deadline: Instant) -> Result<(), ReadError> {
-        let not_ready = || ReadError::NotReady { why: self.replica.not_ready() };
-        let read = self.replica.running().ok_or_else(not_ready)?.reads.wait(deadline).await;
+        let not_ready = || ReadError::NotReady { why: self.replica.not_ready_reason() };
+        let read = self.replica.running().ok_or_else(not_ready)?.reads.wait_until_linearizable(deadline).await;
         if read.is_err() {
             self.metrics().read_indexes_failed.inc();
         }
@@ -125,7 +125,7 @@ impl Node {
         let applied = *self.replica.applied.borrow();
         // Until it has applied an entry of its own term, a leader may lack what its predecessor acknowledged.
         let caught_up = elected.filter(|term| applied.log_id.is_some_and(|id| id.leader_id.term == *term));
-        if let Some(renewed) = caught_up.and_then(|term| running.leadership.lease_renewed(term)) {
+        if let Some(renewed) = caught_up.and_then(|term| running.leadership.lease_renewed_at(term)) {
             return Some(renewed.elapsed());
         }
         self.replica.contact.staleness(applied.index(), Instant::now())
@@ -164,7 +164,7 @@ impl Node {
     /// Watches the term in which this replica leads; `None` while it does not. A replica leads once its ledger has
     /// everything committed in earlier terms, and for as long as a quorum follows it.
     pub fn leadership(&self) -> watch::Receiver<Option<u64>> {
-        self.replica.leads.subscribe()
+        self.replica.leader_term.subscribe()
     }
 
     /// The term in which this replica leads at this moment, so that no other replica can have been elected since.
@@ -176,8 +176,9 @@ impl Node {
     /// Whether this replica is the leader, or has heard from one within the maximum election timeout. Its status keeps
     /// naming an unreachable leader until another is elected.
     pub fn has_leader(&self) -> bool {
-        let patience = self.replica.config.timings.election_max;
-        self.leads_now().is_some() || self.replica.contact.last_followed().is_some_and(|at| at.elapsed() < patience)
+        let contact_timeout = self.replica.config.timings.election_max;
+        self.leads_now().is_some()
+            || self.replica.contact.last_contact().is_some_and(|at| at.elapsed() < contact_timeout)
     }
 
     /// Watches whether this replica is a cluster member yet.
@@ -202,7 +203,7 @@ impl Node {
 
     /// This replica's id.
     pub fn id(&self) -> NodeId {
-        self.replica.node()
+        self.replica.node_id()
     }
 
     /// The status of this replica, and its view of the Raft cluster.
@@ -212,7 +213,7 @@ impl Node {
         let rules_hold = replica.store.read(|ledger| ledger.tables().settings().rules_hold);
         let mut status = Status {
             cluster: replica.peers.cluster(),
-            node: replica.node(),
+            node: replica.node_id(),
             name: replica.config.name.clone(),
             address: replica.config.address.clone(),
             phase: replica.phase.borrow().clone(),
@@ -229,10 +230,10 @@ impl Node {
             log_bytes: replica.log.disk_bytes(),
             clock_skew_ms: applied.stamped.map(|(ledger, since)| {
                 let ledger = i128::from(ledger) + i128::try_from(since.elapsed().as_millis()).unwrap_or(0);
-                i64::try_from(i128::from(wall_clock()) - ledger).unwrap_or(i64::MAX)
+                i64::try_from(i128::from(wall_clock_ms()) - ledger).unwrap_or(i64::MAX)
             }),
-            free_bytes: replica.disk.free().unwrap_or(0),
-            disks_full: self.leads_now().is_some() && replica.watermark.refuses(),
+            free_bytes: replica.disk.free_bytes().unwrap_or(0),
+            disks_full: self.leads_now().is_some() && replica.watermark.is_refusing_commands(),
             ephemeral_storage: replica.ephemeral_storage,
             ledger_broken: self.metrics().ledger_broken.get() > 0,
             rows_disputed: self.metrics().rows_disputed.get() > 0,
@@ -242,12 +243,12 @@ impl Node {
         if let Some(running) = replica.running() {
             status.committed =
                 running.raft.with_raft_state(|state| state.committed.map(|id| id.index)).await.ok().flatten();
-            self.add_group(running, &mut status);
+            self.fill_raft_status(running, &mut status);
         }
         status
     }
 
-    fn add_group(&self, running: &Running, status: &mut Status) {
+    fn fill_raft_status(&self, running: &Running, status: &mut Status) {
         let term = running.raft.metrics().borrow().current_term;
         let has_lease = running.leadership.lease_end(term).is_some_and(|end| Instant::now() < end);
         let metrics = running.raft.metrics();
@@ -277,7 +278,7 @@ impl Node {
                 voter: membership.voter_ids().any(|voter| voter == *node),
                 leader,
                 matched: matched.map(|id| id.index),
-                free_bytes: self.replica.watermark.free_of(*node),
+                free_bytes: self.replica.watermark.voter_free_bytes(*node),
                 build: self.replica.builds.get(*node),
                 diverged: running.comparison.has_diverged(*node),
             });
@@ -324,12 +325,12 @@ impl Node {
     /// Changes the membership or transfers leadership. A follower forwards the request to the leader.
     pub async fn change(&self, change: MemberChange, deadline: Instant) -> Result<(), MemberError> {
         if let Some(running) = self.replica.running() {
-            return running.member_changes.change(&change, deadline).await;
+            return running.member_changes.submit_change(&change, deadline).await;
         }
         let config = &self.replica.config;
         let others = config.initial_members.iter().filter(|(name, _)| *name != config.name);
         let others: Vec<_> = others.map(|(_, address)| address.clone()).collect();
-        ask_group(&self.replica.inviter(), &others, &change, deadline).await
+        forward_from_non_member(&self.replica.join_client(), &others, &change, deadline).await
     }
 
     /// Whether the disk has space for another snapshot. One that fills the disk would stop the replica at its next
@@ -340,7 +341,7 @@ impl Node {
 
     /// Triggers a snapshot, whether one is due or not. It is written after this returns.
     pub async fn take_snapshot(&self) -> Result<(), ReadError> {
-        let not_ready = || ReadError::NotReady { why: self.replica.not_ready() };
+        let not_ready = || ReadError::NotReady { why: self.replica.not_ready_reason() };
         let running = self.replica.running().ok_or_else(not_ready)?;
         running.raft.trigger().snapshot().await.map_err(|_| ReadError::Stopping)
     }
@@ -360,11 +361,15 @@ impl Node {
 
     /// Compares the rows of all members at one new entry, on the leader. A member that differs from the majority stops.
     pub async fn compare(&self, deadline: Instant) -> Result<CompareResponse, ReadError> {
-        let not_ready = || ReadError::NotReady { why: self.replica.not_ready() };
+        let not_ready = || ReadError::NotReady { why: self.replica.not_ready_reason() };
         let running = self.replica.running().ok_or_else(not_ready)?;
         // This waits for a leader.
-        running.reads.wait(deadline).await?;
-        running.comparison.ask_leader(deadline).await.map_err(|error| ReadError::NotReady { why: error.to_string() })
+        running.reads.wait_until_linearizable(deadline).await?;
+        running
+            .comparison
+            .compare_rows_on_leader(deadline)
+            .await
+            .map_err(|error| ReadError::NotReady { why: error.to_string() })
     }
 
     /// Stops the replica. It refuses new proposals, waits for those in flight, and transfers leadership first if it
@@ -373,19 +378,20 @@ impl Node {
         if let Some(running) = self.replica.running() {
             if running.leadership.term().is_some() {
                 // If this fails, so does the transfer below, which says why.
-                drop(running.member_changes.changer.transfer.outlast_own_promise(deadline).await);
+                drop(running.member_changes.changer.transfer.wait_until_free_to_vote(deadline).await);
             }
             // The successor of a transfer that has begun needs this replica's vote.
             let heartbeat = self.replica.config.timings.heartbeat;
             while running.leadership.is_transferring() && pause_before_retry(heartbeat, deadline).await {}
         }
-        self.replica.lifecycle.stop();
+        self.replica.lifecycle.request_stop();
         if let Some(running) = self.replica.running()
             && running.leadership.term().is_some()
         {
             running.group_commit.drain(deadline).await;
             if running.members.voters().len() > 1
-                && let Err(error) = running.member_changes.change_here(&MemberChange::Transfer(None), deadline).await
+                && let Err(error) =
+                    running.member_changes.apply_as_leader(&MemberChange::Transfer(None), deadline).await
             {
                 tracing::warn!(%error, "stopping without transferring leadership");
             }
@@ -395,11 +401,11 @@ impl Node {
 
     /// Stops the replica at once. To the other members this looks like a crash.
     pub async fn stop(&self) {
-        self.replica.lifecycle.stop();
+        self.replica.lifecycle.request_stop();
         // openraft stops last, because any later call to it would make it log errors.
-        self.replica.lifecycle.close();
-        let appending = tokio::time::timeout(APPEND_MAX, self.replica.appending.lock()).await;
-        self.replica.tasks.end().await;
+        self.replica.lifecycle.mark_closed();
+        let appending = tokio::time::timeout(APPEND_DRAIN_TIMEOUT, self.replica.appending.lock()).await;
+        self.replica.tasks.abort_all().await;
         if let Some(running) = self.replica.running()
             && let Err(error) = running.raft.shutdown().await
         {

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use crate::config::Timings;
-use crate::divergence::Comparison;
+use crate::divergence::DivergenceDetector;
 use crate::election::Leadership;
 use crate::membership::MemberChanger;
 use crate::membership::cluster_version::{MemberBuilds, VersionUpgrader};
-use crate::membership::survey::Survey;
+use crate::membership::poller::MemberPoller;
 use crate::snapshot::SnapshotSchedule;
 use crate::storage::disk::{DataDisk, DiskReserve, Watermark};
 
@@ -20,10 +20,10 @@ pub(crate) struct Housekeeping {
     pub(crate) reserve: Arc<DiskReserve>,
     pub(crate) watermark: Arc<Watermark>,
     pub(crate) leadership: Arc<Leadership>,
-    pub(crate) survey: Survey,
+    pub(crate) poller: MemberPoller,
     pub(crate) builds: Arc<MemberBuilds>,
-    pub(crate) comparison: Arc<Comparison>,
-    pub(crate) rules: VersionUpgrader,
+    pub(crate) comparison: Arc<DivergenceDetector>,
+    pub(crate) version_upgrader: VersionUpgrader,
     pub(crate) changer: Arc<MemberChanger>,
     pub(crate) timings: Timings,
 }
@@ -34,34 +34,37 @@ impl Housekeeping {
         loop {
             self.snapshots.take_if_due().await;
             self.snapshots.purge_log().await;
-            self.look_at_own_disk().await;
+            self.check_local_disk().await;
             let term = *leads.borrow();
-            self.look_at_members(term).await;
+            self.poll_members(term).await;
             if self.leadership.term().is_some() {
-                self.changer.complete_change(Instant::now() + self.timings.election_max).await;
+                self.changer.finish_abandoned_change(Instant::now() + self.timings.election_max).await;
                 self.changer.update_own_address(Instant::now() + self.timings.election_max).await;
             }
             tokio::time::sleep(self.timings.housekeeping).await;
         }
     }
 
-    async fn look_at_own_disk(&self) {
-        let Some(free) = self.disk.free() else { return };
-        self.watermark.set_own(free);
+    async fn check_local_disk(&self) {
+        let Some(free) = self.disk.free_bytes() else { return };
+        self.watermark.set_own_free_bytes(free);
         let (reserve, watermark) = (self.reserve.clone(), self.watermark.bytes());
         // This may write the reserve's megabytes, which would block the runtime's other tasks. It cannot panic.
-        drop(tokio::task::spawn_blocking(move || reserve.adjust(free, watermark)).await);
+        drop(tokio::task::spawn_blocking(move || reserve.release_or_restore(free, watermark)).await);
     }
 
     /// Polls all members on the leader. On a follower, clears the results of earlier polls.
-    async fn look_at_members(&self, term: Option<u64>) {
-        let reports = if term.is_some() { self.survey.ask_all().await } else { BTreeMap::new() };
+    async fn poll_members(&self, term: Option<u64>) {
+        let reports = if term.is_some() { self.poller.poll_all().await } else { BTreeMap::new() };
         let voters = || reports.iter().filter(|(_, report)| report.voter);
-        self.watermark.set_voters(voters().map(|(node, report)| (*node, (report.name.clone(), report.free))).collect());
-        self.builds.set(&reports);
-        self.comparison.compare(&voters().map(|(node, report)| (*node, report.checkpoints.clone())).collect()).await;
+        self.watermark
+            .set_voter_space(voters().map(|(node, report)| (*node, (report.name.clone(), report.free))).collect());
+        self.builds.update_from_reports(&reports);
+        self.comparison
+            .compare_digests(&voters().map(|(node, report)| (*node, report.checkpoints.clone())).collect())
+            .await;
         if let Some(term) = term {
-            self.rules.raise(term, &reports).await;
+            self.version_upgrader.raise_if_supported(term, &reports).await;
         }
     }
 }

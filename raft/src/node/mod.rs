@@ -11,7 +11,7 @@
 //! | `peer_service` | the gRPC service for the other replicas |
 //! | `handle` | [`Node`], the public API |
 
-pub(crate) mod formation;
+pub(crate) mod bootstrap;
 mod handle;
 pub(crate) mod housekeeping;
 pub(crate) mod migrate;

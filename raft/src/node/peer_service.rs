@@ -13,15 +13,15 @@ use openraft::raft::AppendEntriesResponse;
 use tokio::io::AsyncWriteExt;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::formation;
+use super::bootstrap;
 use super::replica::Replica;
 use super::running::Running;
-use crate::election::{JUST_STARTED, LeaderTime};
+use crate::election::{JUST_STARTED_REASON, LeaderTime};
 use crate::error::{Error, ProposeError, ReadError};
-use crate::membership::{Made, MemberChange};
+use crate::membership::{ChangeOutcome, MemberChange};
 use crate::network::{refusal, wire};
 use crate::request::Proposed;
-use crate::snapshot::verify;
+use crate::snapshot::verify_snapshot;
 use crate::types::{SnapshotFile, SnapshotMeta};
 
 /// The gRPC service for peer RPCs.
@@ -34,11 +34,11 @@ pub struct PeerService {
 /// The upper bound on the timeout of a forwarded request.
 const TIMEOUT_MAX: Duration = Duration::from_mins(5);
 
-fn running(replica: &Replica) -> &Running {
+fn expect_running(replica: &Replica) -> &Running {
     replica.running().expect("`check` returns only replicas that belong to a group")
 }
 
-fn deadline(timeout_ms: u64) -> Instant {
+fn deadline_from_timeout(timeout_ms: u64) -> Instant {
     Instant::now() + Duration::from_millis(timeout_ms).min(TIMEOUT_MAX)
 }
 
@@ -53,11 +53,11 @@ impl PeerService {
     }
 
     /// Refuses a message that is meant for another cluster or another replica.
-    fn check(&self, route: Option<pb::Route>) -> Result<Arc<Replica>, Status> {
+    fn check_route(&self, route: Option<pb::Route>) -> Result<Arc<Replica>, Status> {
         let replica = self.replica()?;
         let route = route.ok_or_else(|| Status::invalid_argument("route is missing"))?;
         if replica.running().is_none() {
-            return Err(Status::failed_precondition(replica.not_ready()));
+            return Err(Status::failed_precondition(replica.not_ready_reason()));
         }
         let cluster = replica.peers.cluster().map_or(0, |cluster| cluster.0);
         if route.cluster != cluster {
@@ -66,7 +66,7 @@ impl PeerService {
                 "meant for Raft cluster {meant:016x}; this is {mine:016x}"
             )));
         }
-        let node = replica.node();
+        let node = replica.node_id();
         if route.target != node {
             let meant = route.target;
             return Err(Status::failed_precondition(format!("meant for replica {meant:016x}; this is {node:016x}")));
@@ -76,7 +76,7 @@ impl PeerService {
 
     /// Writes a snapshot to a file and checks it. A snapshot of a newer build is fatal, because this replica can no
     /// longer follow its cluster.
-    async fn receive(
+    async fn receive_snapshot(
         replica: &Replica,
         head: &pb::SnapshotHead,
         parts: &mut Streaming<pb::SnapshotPart>,
@@ -84,7 +84,7 @@ impl PeerService {
     ) -> Result<SnapshotMeta, Status> {
         let failed = |error: std::io::Error| Status::internal(format!("{}: {error}", file.path.display()));
         // The file, and the store that is made of it. Without room for both, the disk would be full for the log, too.
-        let (wanted, free) = (head.size.saturating_mul(2), replica.disk.free());
+        let (wanted, free) = (head.size.saturating_mul(2), replica.disk.free_bytes());
         if free.is_some_and(|free| free < wanted) {
             return Err(Status::resource_exhausted(format!("{wanted} bytes needed for a snapshot, {free:?} free")));
         }
@@ -110,16 +110,16 @@ impl PeerService {
         }
         out.sync_all().await.map_err(failed)?;
         let path = file.path.clone();
-        let checked = tokio::task::spawn_blocking(move || verify(&path, "the leader's snapshot")).await;
+        let checked = tokio::task::spawn_blocking(move || verify_snapshot(&path, "the leader's snapshot")).await;
         let meta = checked.map_err(|error| Status::internal(error.to_string()))?;
         let meta = meta.map_err(|error| {
-            if error.is_newer() {
-                replica.lifecycle.fail(&error);
+            if error.needs_newer_build() {
+                replica.lifecycle.report_fatal(&error);
             }
             Status::data_loss(error.to_string())
         })?;
         let (last_log, membership) =
-            (head.last_log.as_ref().map(wire::log_id_of), wire::membership_of(&head.membership)?);
+            (head.last_log.as_ref().map(wire::decode_log_id), wire::decode_membership(&head.membership)?);
         if (meta.last_log_id, &meta.last_membership) != (last_log, &membership) {
             return Err(Status::data_loss("the snapshot's last entry or membership does not match its header"));
         }
@@ -131,17 +131,17 @@ impl PeerService {
 impl pb::peer_server::Peer for PeerService {
     async fn vote(&self, request: Request<pb::VoteRequest>) -> Result<Response<pb::VoteResponse>, Status> {
         let request = request.into_inner();
-        let replica = self.check(request.route)?;
-        let running = running(&replica);
+        let replica = self.check_route(request.route)?;
+        let running = expect_running(&replica);
         if running.pre_vote.has_just_started() {
-            return Err(Status::unavailable(JUST_STARTED));
+            return Err(Status::unavailable(JUST_STARTED_REASON));
         }
-        let response = running.pre_vote.vote(wire::vote_request_of(&request)?).await;
+        let response = running.pre_vote.handle_vote_request(wire::decode_vote_request(&request)?).await;
         let response = response.map_err(|error| Status::unavailable(error.to_string()))?;
         if response.vote_granted {
             running.leadership.give_up_lease(response.vote.leader_id.term);
         }
-        Ok(Response::new(wire::vote_response(&response)))
+        Ok(Response::new(wire::encode_vote_response(&response)))
     }
 
     async fn would_vote(
@@ -149,22 +149,22 @@ impl pb::peer_server::Peer for PeerService {
         request: Request<pb::WouldVoteRequest>,
     ) -> Result<Response<pb::WouldVoteResponse>, Status> {
         let request = request.into_inner();
-        let replica = self.check(request.route)?;
-        let last_log = request.last_log.as_ref().map(wire::log_id_of);
-        let why_not = running(&replica).pre_vote.refusal(last_log).unwrap_or_default();
+        let replica = self.check_route(request.route)?;
+        let last_log = request.last_log.as_ref().map(wire::decode_log_id);
+        let why_not = expect_running(&replica).pre_vote.rejection_reason(last_log).unwrap_or_default();
         Ok(Response::new(pb::WouldVoteResponse { why_not: why_not.to_owned() }))
     }
 
     async fn append(&self, request: Request<pb::AppendRequest>) -> Result<Response<pb::AppendResponse>, Status> {
         let (request, received) = (request.into_inner(), Instant::now());
-        let replica = self.check(request.route)?;
-        let running = running(&replica);
-        if let Some(newer) = wire::newer_entry(&request) {
-            replica.lifecycle.fail(&newer);
+        let replica = self.check_route(request.route)?;
+        let running = expect_running(&replica);
+        if let Some(newer) = wire::find_newer_format_error(&request) {
+            replica.lifecycle.report_fatal(&newer);
             return Err(Status::failed_precondition(newer.to_string()));
         }
         let (millis, progress) = (request.leader_ms, request.progress);
-        let request = wire::append_request_of(request)?;
+        let request = wire::decode_append_request(request)?;
         let leader_time = LeaderTime { term: request.vote.leader_id.term, millis, received };
         // If the disk is slow, the leader times out an append and resends it while openraft still handles the first. So
         // the first runs to completion in its own task, and the next one waits for it.
@@ -177,7 +177,7 @@ impl pb::peer_server::Peer for PeerService {
             let response = raft.append_entries(request).await;
             if matches!(&response, Ok(response) if !matches!(response, AppendEntriesResponse::HigherVote(_))) {
                 contact.set_leader_time(leader_time);
-                contact.follow(Instant::now());
+                contact.record_contact(Instant::now());
             }
             response
         });
@@ -187,7 +187,7 @@ impl pb::peer_server::Peer for PeerService {
             let applied = replica.applied.borrow().index();
             replica.contact.set_leader_applied(progress.applied, progress.answered, applied);
         }
-        Ok(Response::new(wire::append_response(&response, replica.contact.clock(Instant::now()))))
+        Ok(Response::new(wire::encode_append_response(&response, replica.contact.clock(Instant::now()))))
     }
 
     async fn snapshot(
@@ -199,12 +199,12 @@ impl pb::peer_server::Peer for PeerService {
         let Some(pb::snapshot_part::Part::Head(head)) = first else {
             return Err(Status::invalid_argument("a snapshot must begin with its header"));
         };
-        let replica = self.check(head.route)?;
-        let running = running(&replica);
-        let vote = wire::vote_of(head.ballot)?;
-        let file = replica.snapshots.new_part();
+        let replica = self.check_route(head.route)?;
+        let running = expect_running(&replica);
+        let vote = wire::decode_vote(head.ballot)?;
+        let file = replica.snapshots.new_part_file();
         let part = PartFile(file.path.clone());
-        let received = Self::receive(&replica, &head, &mut parts, &file).await;
+        let received = Self::receive_snapshot(&replica, &head, &mut parts, &file).await;
         let meta = received.inspect_err(|status| tracing::warn!(%status, "refusing a snapshot"))?;
         // The snapshot gets its final name before openraft is given it, because openraft purges the log before it has
         // installed the snapshot (see `StateMachine::install_snapshot`). Keeping it is right even if its leader is
@@ -219,20 +219,20 @@ impl pb::peer_server::Peer for PeerService {
         let snapshot = Snapshot { meta, snapshot: Box::new(file) };
         let response = running.raft.install_full_snapshot(vote, snapshot).await;
         let response = response.map_err(|error| Status::unavailable(error.to_string()))?;
-        Ok(Response::new(pb::SnapshotResponse { ballot: Some(wire::ballot(&response.vote)) }))
+        Ok(Response::new(pb::SnapshotResponse { ballot: Some(wire::encode_vote(&response.vote)) }))
     }
 
     async fn propose(&self, request: Request<pb::ProposeRequest>) -> Result<Response<pb::ProposeResponse>, Status> {
         use pb::propose_response::{Applied, Result as Answer};
         let request = request.into_inner();
-        let replica = self.check(request.route)?;
+        let replica = self.check_route(request.route)?;
         let commands: Vec<Command> = codec::decode(Kind::PeerRequest, &request.commands)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let bytes = request.commands.len();
         let latest = Instant::now() + TIMEOUT_MAX;
         let deadline = replica.started.checked_add(Duration::from_millis(request.deadline_ms));
         let deadline = deadline.map_or(latest, |deadline| deadline.min(latest));
-        let running = running(&replica);
+        let running = expect_running(&replica);
         let proposed = if running.leadership.term() == Some(request.term) {
             running.proposer.propose_encoded(Arc::new(commands), bytes, deadline).await
         } else {
@@ -243,9 +243,11 @@ impl pb::peer_server::Peer for PeerService {
             Ok(Proposed { index, term, outcomes }) => match codec::encode(Kind::Outcomes, &outcomes) {
                 Ok(outcomes) => Answer::Applied(Applied { index, term, outcomes: outcomes.into() }),
                 // The commands are applied, but their outcomes are too long for an answer.
-                Err(error) => Answer::Refused(refusal::of_proposal(&ProposeError::Unknown { why: error.to_string() })),
+                Err(error) => {
+                    Answer::Refused(refusal::encode_propose_error(&ProposeError::Unknown { why: error.to_string() }))
+                }
             },
-            Err(error) => Answer::Refused(refusal::of_proposal(&error)),
+            Err(error) => Answer::Refused(refusal::encode_propose_error(&error)),
         };
         Ok(Response::new(pb::ProposeResponse { result: Some(result) }))
     }
@@ -256,16 +258,18 @@ impl pb::peer_server::Peer for PeerService {
     ) -> Result<Response<pb::ReadIndexResponse>, Status> {
         use pb::read_index_response::Result as Answer;
         let request = request.into_inner();
-        let replica = self.check(request.route)?;
-        let running = running(&replica);
+        let replica = self.check_route(request.route)?;
+        let running = expect_running(&replica);
         let result = if running.leadership.term().is_none() {
-            let leader = running.members.other_leader().map(|(node, _)| node);
-            Answer::Refused(refusal::of_proposal(&ProposeError::NotLeader { leader }))
+            let leader = running.members.remote_leader().map(|(node, _)| node);
+            Answer::Refused(refusal::encode_propose_error(&ProposeError::NotLeader { leader }))
         } else {
-            match running.reads.confirm(deadline(request.timeout_ms)).await {
+            match running.reads.confirm_read_index(deadline_from_timeout(request.timeout_ms)).await {
                 Ok(index) => Answer::Index(index),
-                Err(ReadError::Stopping) => Answer::Refused(refusal::of_proposal(&ProposeError::Stopping)),
-                Err(error) => Answer::Refused(refusal::of_proposal(&ProposeError::Deadline { why: error.to_string() })),
+                Err(ReadError::Stopping) => Answer::Refused(refusal::encode_propose_error(&ProposeError::Stopping)),
+                Err(error) => {
+                    Answer::Refused(refusal::encode_propose_error(&ProposeError::Deadline { why: error.to_string() }))
+                }
             }
         };
         Ok(Response::new(pb::ReadIndexResponse { result: Some(result) }))
@@ -273,16 +277,16 @@ impl pb::peer_server::Peer for PeerService {
 
     async fn identify(&self, request: Request<pb::IdentifyRequest>) -> Result<Response<pb::IdentifyResponse>, Status> {
         let replica = self.replica()?;
-        formation::check_token(&replica, &request.into_inner().token)?;
+        bootstrap::check_token(&replica, &request.into_inner().token)?;
         Ok(Response::new(pb::IdentifyResponse {
-            node: replica.node(),
+            node: replica.node_id(),
             name: replica.config.name.clone(),
             cluster: replica.peers.cluster().map_or(0, |cluster| cluster.0),
             empty: replica.log.is_unused(),
-            former: replica.former.0.iter().copied().collect(),
+            former: replica.previous_members.0.iter().copied().collect(),
             is_starting: replica.running().is_none(),
-            build: Some(wire::build()),
-            membership: wire::membership(&replica.membership())
+            build: Some(wire::encode_own_build()),
+            membership: wire::encode_membership(&replica.membership())
                 .map_err(|error| Status::internal(error.to_string()))?
                 .into(),
         }))
@@ -291,19 +295,19 @@ impl pb::peer_server::Peer for PeerService {
     async fn join(&self, request: Request<pb::JoinRequest>) -> Result<Response<pb::JoinResponse>, Status> {
         let request = request.into_inner();
         let replica = self.replica()?;
-        formation::check_token(&replica, &request.token)?;
-        formation::join(&replica, &request).await?;
+        bootstrap::check_token(&replica, &request.token)?;
+        bootstrap::handle_join_request(&replica, &request).await?;
         Ok(Response::new(pb::JoinResponse {}))
     }
 
     async fn elect(&self, request: Request<pb::ElectRequest>) -> Result<Response<pb::ElectResponse>, Status> {
         let request = request.into_inner();
-        let replica = self.check(request.route)?;
-        let running = running(&replica);
+        let replica = self.check_route(request.route)?;
+        let running = expect_running(&replica);
         if replica.lifecycle.is_stopping() {
             return Err(Status::failed_precondition("this replica is stopping"));
         }
-        let resigned = wire::vote_of(request.resigned)?.leader_id;
+        let resigned = wire::decode_vote(request.resigned)?.leader_id;
         // Only the leader that has stepped down can release this replica from its lease. The replica must not respond
         // to another leader between this check and the election.
         let _appending = replica.appending.lock().await;
@@ -317,41 +321,50 @@ impl pb::peer_server::Peer for PeerService {
     }
 
     async fn space(&self, request: Request<pb::SpaceRequest>) -> Result<Response<pb::SpaceResponse>, Status> {
-        let replica = self.check(request.into_inner().route)?;
-        let space = pb::Space { name: replica.config.name.clone(), free_bytes: replica.disk.free() };
-        let checkpoints = wire::checkpoints(&replica.checkpoints.all());
-        let (build, steady_clock_ms) = (Some(wire::build()), replica.clock.steady());
+        let replica = self.check_route(request.into_inner().route)?;
+        let space = pb::Space { name: replica.config.name.clone(), free_bytes: replica.disk.free_bytes() };
+        let checkpoints = wire::encode_checkpoints(&replica.checkpoints.digests_by_index());
+        let (build, steady_clock_ms) = (Some(wire::encode_own_build()), replica.clock.now_if_steady());
         Ok(Response::new(pb::SpaceResponse { space: Some(space), build, checkpoints, steady_clock_ms }))
     }
 
     async fn differs(&self, request: Request<pb::DiffersRequest>) -> Result<Response<pb::DiffersResponse>, Status> {
         let request = request.into_inner();
-        let replica = self.check(request.route)?;
+        let replica = self.check_route(request.route)?;
         if let Some(other) = request.other {
-            running(&replica).comparison.note_diverged(other, request.rows);
+            expect_running(&replica).comparison.record_divergence(other, request.rows);
             return Ok(Response::new(pb::DiffersResponse {}));
         }
         if !request.rows.is_empty() {
-            running(&replica).comparison.stop(request.rows);
+            expect_running(&replica).comparison.stop_as_diverged(request.rows);
             return Ok(Response::new(pb::DiffersResponse {}));
         }
         let digest =
-            wire::digest_of(&request.digest).ok_or_else(|| Status::invalid_argument("digest must be 16 bytes"))?;
-        running(&replica).comparison.check_own(request.index, digest, &wire::kind_digests_of(&request.kinds));
+            wire::decode_digest(&request.digest).ok_or_else(|| Status::invalid_argument("digest must be 16 bytes"))?;
+        expect_running(&replica).comparison.verify_own_digest(
+            request.index,
+            digest,
+            &wire::decode_kind_digests(&request.kinds),
+        );
         Ok(Response::new(pb::DiffersResponse {}))
     }
 
     async fn compare(&self, request: Request<pb::CompareRequest>) -> Result<Response<pb::CompareResponse>, Status> {
         let request = request.into_inner();
-        let replica = self.check(request.route)?;
-        let compared = running(&replica).comparison.compare_rows(deadline(request.timeout_ms)).await;
+        let replica = self.check_route(request.route)?;
+        let compared =
+            expect_running(&replica).comparison.compare_rows(deadline_from_timeout(request.timeout_ms)).await;
         compared.map(Response::new).map_err(|error| Status::unavailable(error.to_string()))
     }
 
     async fn rows(&self, request: Request<pb::RowsRequest>) -> Result<Response<pb::RowsResponse>, Status> {
         let pb::RowsRequest { route, index, timeout_ms, after } = request.into_inner();
-        let replica = self.check(route)?;
-        let listed = running(&replica).comparison.rows.list(index, after, deadline(timeout_ms)).await;
+        let replica = self.check_route(route)?;
+        let listed = expect_running(&replica)
+            .comparison
+            .rows
+            .list_local_rows(index, after, deadline_from_timeout(timeout_ms))
+            .await;
         listed.map(Response::new).map_err(|error| Status::unavailable(error.to_string()))
     }
 
@@ -360,18 +373,20 @@ impl pb::peer_server::Peer for PeerService {
         request: Request<pb::ChangeMembersRequest>,
     ) -> Result<Response<pb::ChangeMembersResponse>, Status> {
         let request = request.into_inner();
-        let replica = self.check(request.route)?;
-        let running = running(&replica);
+        let replica = self.check_route(request.route)?;
+        let running = expect_running(&replica);
         let change = request.change.ok_or_else(|| Status::invalid_argument("change is missing"))?;
-        let deadline = deadline(request.timeout_ms);
+        let deadline = deadline_from_timeout(request.timeout_ms);
         let refused = if running.leadership.term().is_none() {
-            let leader = running.members.other_leader().map(|(node, _)| node);
-            Some(refusal::of_proposal(&ProposeError::NotLeader { leader }))
+            let leader = running.members.remote_leader().map(|(node, _)| node);
+            Some(refusal::encode_propose_error(&ProposeError::NotLeader { leader }))
         } else {
-            match running.member_changes.change_here(&MemberChange::from_wire(change), deadline).await {
-                Ok(Made::Done) => None,
-                Ok(Made::ByNextLeader) => Some(refusal::of_proposal(&ProposeError::NotLeader { leader: None })),
-                Err(error) => Some(refusal::of_member_change(error)),
+            match running.member_changes.apply_as_leader(&MemberChange::from_wire(change), deadline).await {
+                Ok(ChangeOutcome::Done) => None,
+                Ok(ChangeOutcome::ByNextLeader) => {
+                    Some(refusal::encode_propose_error(&ProposeError::NotLeader { leader: None }))
+                }
+                Err(error) => Some(refusal::encode_member_error(error)),
             }
         };
         Ok(Response::new(pb::ChangeMembersResponse { refused }))

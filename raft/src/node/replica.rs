@@ -11,23 +11,25 @@ use tokio::sync::watch;
 
 use super::running::Running;
 use crate::config::NodeConfig;
-use crate::divergence::{Checkpoints, Marks, refuse_diverged};
+use crate::divergence::{Checkpoints, Marks, ensure_not_diverged};
 use crate::election::LeaderContact;
 use crate::error::Error;
 use crate::lifecycle::{Lifecycle, Tasks};
 use crate::log::LogStore;
 use crate::membership::cluster_version::MemberBuilds;
 use crate::membership::rollback_window::RollbackWindow;
-use crate::membership::{RivalCheck, refuse_removed, refuse_superseded};
-use crate::network::{Inviter, Peers};
-use crate::snapshot::{SnapshotBuilder, SnapshotDir, Transfers};
+use crate::membership::{DuplicateRestoreCheck, ensure_not_removed, ensure_not_superseded};
+use crate::network::{JoinClient, Peers};
+use crate::snapshot::{SnapshotBuilder, SnapshotDir, SnapshotTransfers};
 use crate::state_machine::StateMachine;
 use crate::status::Phase;
 use crate::storage::applied::{Applied, Position};
-use crate::storage::data_dir::{ClusterRecord, DirLock, Former, Identity, refuse_first_format, refuse_half_restored};
+use crate::storage::data_dir::{
+    ClusterRecord, DirLock, Identity, PreviousMembers, ensure_not_first_format, ensure_not_half_restored,
+};
 use crate::storage::disk::{DataDisk, DiskReserve, Watermark};
 use crate::telemetry::Telemetry;
-use crate::time::leader_clock::wall_clock;
+use crate::time::leader_clock::wall_clock_ms;
 use crate::time::wall_clock::WallClock;
 use crate::types::{NodeId, Raft, StoredMembership};
 
@@ -35,11 +37,11 @@ use crate::types::{NodeId, Raft, StoredMembership};
 pub(crate) struct Replica {
     pub(crate) config: NodeConfig,
     pub(crate) identity: Identity,
-    pub(crate) former: Former,
+    pub(crate) previous_members: PreviousMembers,
     pub(crate) log: LogStore,
     pub(crate) store: Arc<Store>,
     pub(crate) snapshots: Arc<SnapshotDir>,
-    pub(crate) transfers: Arc<Transfers>,
+    pub(crate) transfers: Arc<SnapshotTransfers>,
     pub(crate) peers: Peers,
     pub(crate) applied: watch::Receiver<Applied>,
     pub(crate) checkpoints: Arc<Checkpoints>,
@@ -56,15 +58,15 @@ pub(crate) struct Replica {
     pub(crate) started: Instant,
     pub(crate) clock: WallClock,
     /// Whether this replica had voted or stored an entry before it started.
-    pub(crate) was_in_group: bool,
+    pub(crate) has_prior_state: bool,
     /// Held while openraft handles an append, so that it gets one at a time.
     pub(crate) appending: Arc<tokio::sync::Mutex<()>>,
     pub(crate) phase: watch::Sender<Phase>,
     /// The term in which this replica leads; see [`Leadership`](crate::election::Leadership).
-    pub(crate) leads: watch::Sender<Option<u64>>,
+    pub(crate) leader_term: watch::Sender<Option<u64>>,
     pub(crate) lifecycle: Lifecycle,
     /// The cluster that this replica belongs to. Held while it joins one.
-    pub(crate) group: tokio::sync::Mutex<Option<ClusterRecord>>,
+    pub(crate) cluster_record: tokio::sync::Mutex<Option<ClusterRecord>>,
     /// The state machine, until openraft gets it.
     pub(crate) machine: Mutex<Option<StateMachine>>,
     pub(crate) running: OnceLock<Running>,
@@ -80,17 +82,17 @@ impl Replica {
     pub(crate) fn open(config: NodeConfig) -> Result<(Replica, Option<ClusterRecord>), Error> {
         config.validate()?;
         let dir = config.data_dir.clone();
-        refuse_first_format(&dir)?;
+        ensure_not_first_format(&dir)?;
         let ephemeral_storage = config.ephemeral_storage.check(&dir)?;
         if let Some(file_system) = ephemeral_storage {
             tracing::warn!(path = %dir.display(), file_system, "a reboot or a restart can erase the data directory");
         }
         // The lock comes first. A log that another process is writing looks like one that a crash cut short.
-        let lock = DirLock::take(&dir)?;
-        refuse_diverged(&dir, &config.name)?;
-        refuse_removed(&dir, &config.name)?;
-        refuse_superseded(&dir, &config.name)?;
-        refuse_half_restored(&dir)?;
+        let lock = DirLock::acquire(&dir)?;
+        ensure_not_diverged(&dir, &config.name)?;
+        ensure_not_removed(&dir, &config.name)?;
+        ensure_not_superseded(&dir, &config.name)?;
+        ensure_not_half_restored(&dir)?;
         // On a full disk the reserve has to go before anything is written.
         let disk = DataDisk::new(&config.free_space, &dir);
         let reserve = Arc::new(DiskReserve::open(&dir, &disk));
@@ -105,7 +107,7 @@ impl Replica {
         // openraft 0.9.25 purges a log that ends before the ledger (`StorageHelper::get_initial_state`), and expects a
         // snapshot of what it purges. Only a disk that has lost synced records leaves such a log.
         let newest = snapshots.newest().and_then(|(meta, _)| meta.last_log_id);
-        if log.last().max(newest) < machine.applied().borrow().log_id {
+        if log.last_log_id().max(newest) < machine.subscribe_applied().borrow().log_id {
             SnapshotBuilder { store: store.clone(), snapshots: snapshots.clone(), telemetry: machine.telemetry() }
                 .build()?;
         }
@@ -117,10 +119,10 @@ impl Replica {
         let replica = Replica {
             transfers: Arc::default(),
             peers,
-            applied: machine.applied(),
+            applied: machine.subscribe_applied(),
             checkpoints: machine.checkpoints(),
             marks: machine.marks(),
-            former: Former::load(&dir)?,
+            previous_members: PreviousMembers::load(&dir)?,
             telemetry: machine.telemetry(),
             contact: Arc::default(),
             disk,
@@ -131,11 +133,11 @@ impl Replica {
             rollback_window: Arc::new(RollbackWindow::new(config.rollback_window)),
             started: Instant::now(),
             clock: WallClock::start(),
-            was_in_group: !log.is_unused(),
+            has_prior_state: !log.is_unused(),
             appending: Arc::default(),
             phase: watch::Sender::new(Phase::Forming { why: "starting".to_owned() }),
-            leads: watch::Sender::new(None),
-            group: tokio::sync::Mutex::new(group.clone()),
+            leader_term: watch::Sender::new(None),
+            cluster_record: tokio::sync::Mutex::new(group.clone()),
             machine: Mutex::new(Some(machine)),
             running: OnceLock::new(),
             raft: Arc::default(),
@@ -151,7 +153,7 @@ impl Replica {
         Ok((replica, group))
     }
 
-    pub(crate) fn node(&self) -> NodeId {
+    pub(crate) fn node_id(&self) -> NodeId {
         self.identity.node
     }
 
@@ -161,7 +163,7 @@ impl Replica {
     }
 
     /// Why this replica is not a cluster member yet.
-    pub(crate) fn not_ready(&self) -> String {
+    pub(crate) fn not_ready_reason(&self) -> String {
         match &*self.phase.borrow() {
             Phase::Forming { why } | Phase::Outside { why } => why.clone(),
             Phase::Member => "starting".to_owned(),
@@ -173,18 +175,18 @@ impl Replica {
         Position::decode(self.store.position().as_deref()).unwrap_or_default().membership
     }
 
-    pub(crate) fn rival_check(&self) -> RivalCheck {
-        RivalCheck {
-            node: self.node(),
+    pub(crate) fn duplicate_restore_check(&self) -> DuplicateRestoreCheck {
+        DuplicateRestoreCheck {
+            node: self.node_id(),
             name: self.config.name.clone(),
             initial_members: self.config.initial_members.clone(),
-            former: self.former.0.clone(),
-            inviter: self.inviter(),
+            previous_members: self.previous_members.0.clone(),
+            join_client: self.join_client(),
         }
     }
 
-    pub(crate) fn inviter(&self) -> Inviter {
-        Inviter {
+    pub(crate) fn join_client(&self) -> JoinClient {
+        JoinClient {
             peers: self.peers.clone(),
             token: self.config.cluster_token.clone(),
             timings: self.config.timings.clone(),
@@ -192,7 +194,7 @@ impl Replica {
     }
 
     /// Only the first call returns `Some`.
-    pub(crate) fn take_machine(&self) -> Option<StateMachine> {
+    pub(crate) fn take_state_machine(&self) -> Option<StateMachine> {
         self.machine.lock().take()
     }
 }
@@ -201,8 +203,8 @@ impl Replica {
 /// would not do that (`StorageHelper::get_initial_state`). Data of a newer build, in the store or in the log, is an
 /// error and stays as it is.
 pub(crate) fn open_store(data_dir: &Path, name: &str, log: &LogStore, snapshots: &SnapshotDir) -> Result<Store, Error> {
-    let failed = |error| Error::store(format!("the data in {}", data_dir.display()), error);
-    let options = Options { now_seconds: wall_clock() / 1_000, ..Options::default() };
+    let failed = |error| Error::from_store_error(format!("the data in {}", data_dir.display()), error);
+    let options = Options { now_seconds: wall_clock_ms() / 1_000, ..Options::default() };
     let opened = Store::open(&data_dir.join("ledger"), options).map_err(failed)?;
     if let Some(aside) = opened.set_aside {
         let (path, why) = (aside.path.display(), &aside.why);
@@ -218,11 +220,11 @@ pub(crate) fn open_store(data_dir: &Path, name: &str, log: &LogStore, snapshots:
         store.install(&file.path).map_err(failed)?;
         if let Some(last) = meta.last_log_id {
             let committed = applied.map_or(0, |id| id.index);
-            log.follow_snapshot(last, committed).map_err(|error| Error::io("write", log.dir())(error))?;
+            log.purge_to_snapshot(last, committed).map_err(|error| Error::io("write", log.dir())(error))?;
         }
         applied = meta.last_log_id;
     }
-    log.check_rules(applied)?;
+    log.check_versions_supported(applied)?;
     match log.purged() {
         Some(purged) if applied < Some(purged) => Err(Error::LogGap { purged: purged.index, name: name.to_owned() }),
         _ => Ok(store),

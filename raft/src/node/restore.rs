@@ -13,23 +13,23 @@ use openraft::storage::{RaftLogStorage, RaftStateMachine};
 use openraft::{CommittedLeaderId, EntryPayload};
 
 use super::replica::open_store;
-use crate::divergence::refuse_diverged;
+use crate::divergence::ensure_not_diverged;
 use crate::error::Error;
 use crate::log::{LogStore, Segment};
-use crate::snapshot::{SnapshotDir, meta_of, verify};
+use crate::snapshot::{SnapshotDir, to_raft_meta, verify_snapshot};
 use crate::state_machine::StateMachine;
 use crate::storage::applied::Position;
 use crate::storage::data_dir::{
-    ClusterRecord, DirLock, Former, Identity, Marker, refuse_first_format, refuse_half_restored,
+    ClusterRecord, DirLock, Identity, Marker, PreviousMembers, ensure_not_first_format, ensure_not_half_restored,
 };
-use crate::time::leader_clock::wall_clock;
+use crate::time::leader_clock::wall_clock_ms;
 use crate::types::{ClusterId, Entry, LogId, Member, Membership, StoredMembership, Vote};
 
 /// For `SnapshotDir::keep`: no leader sends snapshots during a restore, so none waits to be installed.
-const NOTHING_WAITS: Option<u64> = Some(u64::MAX);
+const NO_PENDING_INSTALL: Option<u64> = Some(u64::MAX);
 
 /// The files that a restore from a snapshot writes to a data directory.
-const WRITTEN: [&str; 7] = ["identity", "group", "former", "log", "log-used", "ledger", "snapshots"];
+const RESTORED_FILES: [&str; 7] = ["identity", "group", "former", "log", "log-used", "ledger", "snapshots"];
 
 /// The data directory of one surviving replica, opened for recovery.
 pub struct Remains {
@@ -40,7 +40,7 @@ pub struct Remains {
     store: Arc<Store>,
     snapshots: Arc<SnapshotDir>,
     /// Whether this data is known to include every write of the old cluster.
-    is_whole: bool,
+    is_lossless: bool,
     _lock: DirLock,
 }
 
@@ -69,15 +69,15 @@ impl Remains {
     /// Opens and repairs the data directory of a stopped replica, as a start would. In the new Raft cluster the replica
     /// is at `address`, or at its previous address.
     pub fn open(data_dir: &Path, address: Option<String>) -> Result<Remains, Error> {
-        refuse_first_format(data_dir)?;
-        refuse_half_restored(data_dir)?;
+        ensure_not_first_format(data_dir)?;
+        ensure_not_half_restored(data_dir)?;
         let missing =
             || Error::Config { key: "data_dir", why: format!("{} has no replica's data", data_dir.display()) };
         let identity = Identity::load(data_dir)?.ok_or_else(missing)?;
-        let lock = DirLock::take(data_dir)?;
-        refuse_diverged(data_dir, &identity.name)?;
+        let lock = DirLock::acquire(data_dir)?;
+        ensure_not_diverged(data_dir, &identity.name)?;
         ClusterRecord::load(data_dir)?.ok_or_else(missing)?;
-        Remains::read(data_dir, identity.name, address, lock)
+        Remains::open_locked(data_dir, identity.name, address, lock)
     }
 
     /// Copies a snapshot file into an empty data directory, for the replica of this name or else for the first member
@@ -88,24 +88,24 @@ impl Remains {
         name: Option<String>,
         address: Option<String>,
     ) -> Result<Remains, Error> {
-        let meta = verify(file, &format!("the snapshot {}", file.display()))?;
+        let meta = verify_snapshot(file, &format!("the snapshot {}", file.display()))?;
         let members = meta.last_membership.membership();
         let name = name.or_else(|| members.nodes().map(|(_, member)| member.name.clone()).min()).unwrap_or_default();
         if address.is_none() {
-            address_of(members, &name)?;
+            find_member_address(members, &name)?;
         }
-        let lock = DirLock::take(data_dir)?;
+        let lock = DirLock::acquire(data_dir)?;
         begin_restoring(data_dir)?;
         let snapshots = SnapshotDir::open(&data_dir.join("snapshots"), 1)?;
-        let part = snapshots.new_part();
+        let part = snapshots.new_part_file();
         std::fs::copy(file, &part.path).map_err(Error::io("copy", file))?;
         let copied = std::fs::File::open(&part.path).and_then(|copy| copy.sync_all());
         copied.map_err(Error::io("sync", &part.path))?;
-        snapshots.keep(&part, &meta, NOTHING_WAITS)?;
-        Remains::read(data_dir, name, address, lock)
+        snapshots.keep(&part, &meta, NO_PENDING_INSTALL)?;
+        Remains::open_locked(data_dir, name, address, lock)
     }
 
-    fn read(data_dir: &Path, name: String, address: Option<String>, lock: DirLock) -> Result<Remains, Error> {
+    fn open_locked(data_dir: &Path, name: String, address: Option<String>, lock: DirLock) -> Result<Remains, Error> {
         let log = LogStore::open(&data_dir.join("log"), &data_dir.join("log-used"), &name)?;
         let snapshots = Arc::new(SnapshotDir::open(&data_dir.join("snapshots"), 1)?);
         let store = Arc::new(open_store(data_dir, &name, &log, &snapshots)?);
@@ -116,21 +116,21 @@ impl Remains {
             log,
             store,
             snapshots,
-            is_whole: false,
+            is_lossless: false,
             _lock: lock,
         })
     }
 
     /// Declares that no write is missing: the ledger keeps its revision, and its history gets no gap.
-    pub(super) fn without_loss(self) -> Remains {
-        Remains { is_whole: true, ..self }
+    pub(super) fn assume_lossless(self) -> Remains {
+        Remains { is_lossless: true, ..self }
     }
 
     /// Summarizes the directory's current contents.
     pub fn summary(&self) -> Result<Summary, Error> {
         let applied = self.position()?.applied;
         let clock = self.store.read(|ledger| ledger.tables().clock());
-        let last = self.log.last().max(applied);
+        let last = self.log.last_log_id().max(applied);
         let mut members: Vec<_> = self.members()?.nodes().map(|(_, member)| member.name.clone()).collect();
         members.sort();
         Ok(Summary {
@@ -159,8 +159,8 @@ impl Remains {
     /// `raise`. An interrupted restore may be repeated from the start.
     pub async fn found_group(mut self, raise: u64) -> Result<Summary, Error> {
         let members = self.members()?;
-        let address = self.address.take().map_or_else(|| address_of(&members, &self.name), Ok)?;
-        let mut former = Former::load(&self.data_dir)?;
+        let address = self.address.take().map_or_else(|| find_member_address(&members, &self.name), Ok)?;
+        let mut former = PreviousMembers::load(&self.data_dir)?;
         former.0.extend(members.nodes().map(|(node, _)| *node));
         let identity = Identity::new(&self.name);
         // From here on the replica cannot talk to its previous cluster, which the following steps would corrupt.
@@ -168,7 +168,7 @@ impl Remains {
         identity.store(&self.data_dir)?;
         former.store(&self.data_dir)?;
         loop {
-            let entries = self.log.batch(self.next_index()?, u64::MAX)?;
+            let entries = self.log.read_batch(self.next_index()?, u64::MAX)?;
             if entries.is_empty() {
                 break;
             }
@@ -181,7 +181,10 @@ impl Remains {
         let first = LogId::new(CommittedLeaderId::new(term, identity.node), self.next_index()? + raise);
         let member = Member { name: identity.name, address };
         let only = Membership::new(vec![[identity.node].into()], BTreeMap::from([(identity.node, member)]));
-        self.begin_at(&Position { applied: Some(first), membership: StoredMembership::new(Some(first), only) }, raise)?;
+        self.install_first_snapshot(
+            &Position { applied: Some(first), membership: StoredMembership::new(Some(first), only) },
+            raise,
+        )?;
         self.log.purge(first).await.map_err(failed)?;
         for marker in [Marker::Removed, Marker::Superseded, Marker::Restoring] {
             marker.clear(&self.data_dir)?;
@@ -190,17 +193,17 @@ impl Remains {
     }
 
     /// Writes the new cluster's first snapshot and installs it. Once it has its name, a start would install it, too.
-    fn begin_at(&self, position: &Position, raise: u64) -> Result<(), Error> {
-        let failed = |error| Error::store("the new Raft cluster's snapshot", error);
+    fn install_first_snapshot(&self, position: &Position, raise: u64) -> Result<(), Error> {
+        let failed = |error| Error::from_store_error("the new Raft cluster's snapshot", error);
         let position = position.encode().map_err(|error| Error::Store(error.to_string()))?;
-        let part = self.snapshots.new_part();
-        let info = if self.is_whole {
+        let part = self.snapshots.new_part_file();
+        let info = if self.is_lossless {
             self.store.advance(&position).and_then(|()| self.store.begin_snapshot().write_to(&part.path))
         } else {
-            self.store.write_restored_at(&part.path, &position, raise, wall_clock())
+            self.store.write_restored_at(&part.path, &position, raise, wall_clock_ms())
         };
         let info = info.map_err(failed)?;
-        let file = self.snapshots.keep(&part, &meta_of(&info)?, NOTHING_WAITS)?;
+        let file = self.snapshots.keep(&part, &to_raft_meta(&info)?, NO_PENDING_INSTALL)?;
         self.store.install(&file.path).map(drop).map_err(failed)
     }
 
@@ -213,7 +216,7 @@ impl Remains {
     fn members(&self) -> Result<Membership, Error> {
         let (mut members, mut next) = (self.position()?.membership.membership().clone(), self.next_index()?);
         loop {
-            let entries = self.log.batch(next, u64::MAX)?;
+            let entries = self.log.read_batch(next, u64::MAX)?;
             if entries.is_empty() {
                 return Ok(members);
             }
@@ -240,7 +243,7 @@ impl Remains {
 /// another snapshot.
 fn begin_restoring(data_dir: &Path) -> Result<(), Error> {
     let is_repeated = Marker::Restoring.read(data_dir)?.is_some();
-    for path in WRITTEN.iter().map(|name| data_dir.join(name)).filter(|path| path.exists()) {
+    for path in RESTORED_FILES.iter().map(|name| data_dir.join(name)).filter(|path| path.exists()) {
         if !is_repeated {
             let why = format!("{} already has a replica's data: restore into an empty directory", data_dir.display());
             return Err(Error::Config { key: "data_dir", why });
@@ -252,7 +255,7 @@ fn begin_restoring(data_dir: &Path) -> Result<(), Error> {
 }
 
 /// Looks the member up by name, because an interrupted restore has changed its ID.
-fn address_of(members: &Membership, name: &str) -> Result<String, Error> {
+fn find_member_address(members: &Membership, name: &str) -> Result<String, Error> {
     let own = members.nodes().find(|(_, member)| member.name == name).map(|(_, member)| member.address.clone());
     own.ok_or_else(|| Error::Config {
         key: "address",

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::divergence::Comparison;
+use crate::divergence::DivergenceDetector;
 use crate::election::{Leadership, PreVote};
 use crate::membership::ChangeRouter;
 use crate::network::members::Members;
@@ -19,5 +19,5 @@ pub(crate) struct Running {
     pub(crate) proposer: Arc<Proposer>,
     pub(crate) reads: Arc<ReadIndex>,
     pub(crate) member_changes: ChangeRouter,
-    pub(crate) comparison: Arc<Comparison>,
+    pub(crate) comparison: Arc<DivergenceDetector>,
 }

@@ -6,15 +6,15 @@ use super::housekeeping::Housekeeping;
 use super::replica::Replica;
 use super::running::Running;
 use crate::config::NodeConfig;
-use crate::divergence::{Comparison, FileCheck, RowSurvey};
+use crate::divergence::{DivergenceDetector, FileCheck, RowComparer};
 use crate::election::{Leadership, PreVote};
 use crate::error::Error;
 use crate::membership::cluster_version::VersionUpgrader;
-use crate::membership::survey::Survey;
-use crate::membership::{ChangeRouter, LeadershipTransfer, MemberChanger, Removal, Succession};
+use crate::membership::poller::MemberPoller;
+use crate::membership::{ChangeRouter, LeadershipTransfer, MemberChanger, RemovalCheck, SupersededCheck};
 use crate::network::Network;
 use crate::network::members::Members;
-use crate::request::read_index::{ReadIndex, Rounds};
+use crate::request::read_index::{ReadIndex, ReadIndexRounds};
 use crate::request::{ConfirmClock, GroupCommit, Proposer, Timers};
 use crate::snapshot::{ScheduleInputs, SnapshotSchedule};
 use crate::state_machine::StateMachine;
@@ -28,9 +28,9 @@ impl Replica {
     /// Starts Raft for a cluster whose record is already on disk. The caller holds the lock of `cluster_record`.
     ///
     /// A restarted bootstrap may call this again with another cluster ID. Only the ID in messages changes then.
-    pub(crate) async fn begin(&self, group: &ClusterRecord) -> Result<(), Error> {
+    pub(crate) async fn start_as_member(&self, group: &ClusterRecord) -> Result<(), Error> {
         self.peers.set_cluster(group.cluster);
-        let Some(machine) = self.take_machine() else { return Ok(()) };
+        let Some(machine) = self.take_state_machine() else { return Ok(()) };
         let lease = Arc::new(LeaderLease::default());
         let raft = self.start_raft(machine, lease.clone()).await?;
         let running = Startup::new(self, raft, lease).run();
@@ -38,14 +38,14 @@ impl Replica {
             unreachable!("the state machine is taken once");
         }
         self.phase.send_replace(Phase::Member);
-        tracing::info!(cluster = %group.cluster, node = self.node(), "this replica is a Raft cluster member");
+        tracing::info!(cluster = %group.cluster, node = self.node_id(), "this replica is a Raft cluster member");
         Ok(())
     }
 
     async fn start_raft(&self, machine: StateMachine, lease: Arc<LeaderLease>) -> Result<Raft, Error> {
         let network = Network {
             peers: self.peers.clone(),
-            node: self.node(),
+            node: self.node_id(),
             lease,
             transfers: self.transfers.clone(),
             unsynced: self.log.unsynced(),
@@ -57,7 +57,7 @@ impl Replica {
             telemetry: self.telemetry.clone(),
         };
         let config = Arc::new(raft_config(&self.config)?);
-        let raft = Raft::new(self.node(), config, network, self.log.clone(), machine).await;
+        let raft = Raft::new(self.node_id(), config, network, self.log.clone(), machine).await;
         let raft = raft.map_err(|error| Error::Raft(error.to_string()))?;
         drop(self.raft.set(raft.clone()));
         Ok(raft)
@@ -75,44 +75,49 @@ struct Startup<'a> {
 impl Startup<'_> {
     fn new(replica: &Replica, raft: Raft, lease: Arc<LeaderLease>) -> Startup<'_> {
         let times = (replica.config.timings.election_min, replica.config.timings.election_max);
-        let leadership = Arc::new(Leadership::new(raft.clone(), lease, times, replica.leads.clone()));
+        let leadership = Arc::new(Leadership::new(raft.clone(), lease, times, replica.leader_term.clone()));
         Startup { replica, members: Members::new(raft.clone()), raft, leadership }
     }
 
     fn run(self) -> Running {
         let Startup { replica, raft, leadership, .. } = &self;
         let limits = replica.config.limits.clone();
-        let (group_commit, batcher) =
-            GroupCommit::new(raft.clone(), replica.store.clone(), limits, leadership.subscribe(), self.confirm_clock());
-        let (reads, rounds) = ReadIndex::new(self.rounds(), replica.applied.clone());
+        let (group_commit, batcher) = GroupCommit::new(
+            raft.clone(),
+            replica.store.clone(),
+            limits,
+            leadership.subscribe(),
+            self.build_clock_confirmer(),
+        );
+        let (reads, rounds) = ReadIndex::new(self.build_read_index_rounds(), replica.applied.clone());
         let (group_commit, reads) = (Arc::new(group_commit), Arc::new(reads));
-        let proposer = Arc::new(self.proposer(&group_commit, &reads));
-        let pre_vote = Arc::new(self.pre_vote());
-        let comparison = Arc::new(self.comparison());
-        let changer = Arc::new(self.changer(&group_commit));
-        let member_changes = self.member_changes(&changer);
-        let housekeeping = self.housekeeping(&proposer, &changer, &comparison);
+        let proposer = Arc::new(self.build_proposer(&group_commit, &reads));
+        let pre_vote = Arc::new(self.build_pre_vote());
+        let comparison = Arc::new(self.build_divergence_detector());
+        let changer = Arc::new(self.build_member_changer(&group_commit));
+        let member_changes = self.build_change_router(&changer);
+        let housekeeping = self.build_housekeeping(&proposer, &changer, &comparison);
 
         let tasks = &replica.tasks;
         let (applied, heartbeat) = (replica.applied.clone(), replica.config.timings.heartbeat);
         let (unsynced, lifecycle) = (replica.log.unsynced(), replica.lifecycle.clone());
-        tasks.spawn(async move { lifecycle.fail_to_write("the log", &unsynced.failure().await) });
+        tasks.spawn(async move { lifecycle.report_write_failure("the log", &unsynced.failure().await) });
         tasks.spawn(batcher);
         tasks.spawn(rounds);
-        tasks.spawn(leadership.clone().watch(applied, heartbeat, replica.lifecycle.clone()));
-        tasks.spawn(pre_vote.clone().stand_when_due());
+        tasks.spawn(leadership.clone().track_term(applied, heartbeat, replica.lifecycle.clone()));
+        tasks.spawn(pre_vote.clone().run_election_timer());
         tasks.spawn(housekeeping.run());
-        tasks.spawn(self.removal().watch());
-        tasks.spawn(self.succession().watch());
-        tasks.spawn(self.due_entries(&group_commit).run());
-        tasks.spawn(self.file_check().run());
+        tasks.spawn(self.build_removal_check().run());
+        tasks.spawn(self.build_superseded_check().run());
+        tasks.spawn(self.build_timers(&group_commit).run());
+        tasks.spawn(self.build_file_check().run());
         tasks.spawn(comparison.clone().run(replica.store.clone(), replica.config.timings.row_check));
         let Startup { raft, members, leadership, .. } = self;
         Running { raft, members, leadership, pre_vote, group_commit, proposer, reads, member_changes, comparison }
     }
 
-    fn rounds(&self) -> Rounds {
-        Rounds {
+    fn build_read_index_rounds(&self) -> ReadIndexRounds {
+        ReadIndexRounds {
             raft: self.raft.clone(),
             leadership: self.leadership.clone(),
             members: self.members.clone(),
@@ -121,10 +126,10 @@ impl Startup<'_> {
         }
     }
 
-    fn proposer(&self, group_commit: &Arc<GroupCommit>, reads: &Arc<ReadIndex>) -> Proposer {
+    fn build_proposer(&self, group_commit: &Arc<GroupCommit>, reads: &Arc<ReadIndex>) -> Proposer {
         let replica = self.replica;
         Proposer {
-            node: replica.node(),
+            node: replica.node_id(),
             group_commit: group_commit.clone(),
             reads: reads.clone(),
             leadership: self.leadership.clone(),
@@ -139,7 +144,7 @@ impl Startup<'_> {
         }
     }
 
-    fn due_entries(&self, group_commit: &Arc<GroupCommit>) -> Timers {
+    fn build_timers(&self, group_commit: &Arc<GroupCommit>) -> Timers {
         Timers {
             store: self.replica.store.clone(),
             applied: self.replica.applied.clone(),
@@ -150,10 +155,10 @@ impl Startup<'_> {
         }
     }
 
-    fn pre_vote(&self) -> PreVote {
+    fn build_pre_vote(&self) -> PreVote {
         let replica = self.replica;
         PreVote {
-            node: replica.node(),
+            node: replica.node_id(),
             raft: self.raft.clone(),
             members: self.members.clone(),
             leadership: self.leadership.clone(),
@@ -164,14 +169,14 @@ impl Startup<'_> {
             lifecycle: replica.lifecycle.clone(),
             timings: replica.config.timings.clone(),
             started: replica.started,
-            was_in_group: replica.was_in_group,
+            has_prior_state: replica.has_prior_state,
         }
     }
 
-    fn comparison(&self) -> Comparison {
+    fn build_divergence_detector(&self) -> DivergenceDetector {
         let replica = self.replica;
-        let rows = RowSurvey {
-            node: replica.node(),
+        let rows = RowComparer {
+            node: replica.node_id(),
             raft: self.raft.clone(),
             members: self.members.clone(),
             peers: replica.peers.clone(),
@@ -179,9 +184,9 @@ impl Startup<'_> {
             watermark: replica.watermark.clone(),
             applied: replica.applied.clone(),
             marks: replica.marks.clone(),
-            turn: tokio::sync::Mutex::default(),
+            comparing: tokio::sync::Mutex::default(),
         };
-        Comparison {
+        DivergenceDetector {
             rows,
             diverged: parking_lot::Mutex::default(),
             telemetry: replica.telemetry.clone(),
@@ -189,27 +194,27 @@ impl Startup<'_> {
             members: self.members.clone(),
             peers: replica.peers.clone(),
             lifecycle: replica.lifecycle.clone(),
-            node: replica.node(),
+            node: replica.node_id(),
             name: replica.config.name.clone(),
             data_dir: replica.config.data_dir.clone(),
             timeout: replica.config.timings.election_min,
         }
     }
 
-    fn file_check(&self) -> FileCheck {
+    fn build_file_check(&self) -> FileCheck {
         let replica = self.replica;
         FileCheck {
             store: replica.store.clone(),
             disk: replica.disk.clone(),
             disk_watermark: replica.config.disk_watermark,
             lifecycle: replica.lifecycle.clone(),
-            every: replica.config.timings.file_check,
+            interval: replica.config.timings.file_check,
         }
     }
 
-    fn survey(&self) -> Survey {
-        Survey {
-            node: self.replica.node(),
+    fn build_poller(&self) -> MemberPoller {
+        MemberPoller {
+            node: self.replica.node_id(),
             members: self.members.clone(),
             peers: self.replica.peers.clone(),
             disk: self.replica.disk.clone(),
@@ -217,22 +222,22 @@ impl Startup<'_> {
         }
     }
 
-    fn confirm_clock(&self) -> ConfirmClock {
-        let (survey, clock) = (self.survey(), self.replica.clock);
+    fn build_clock_confirmer(&self) -> ConfirmClock {
+        let (poller, clock) = (self.build_poller(), self.replica.clock);
         Box::new(move || {
-            let survey = survey.clone();
-            Box::pin(async move { survey.confirm_clock(clock).await })
+            let poller = poller.clone();
+            Box::pin(async move { poller.confirm_clock(clock).await })
         })
     }
 
-    fn removal(&self) -> Removal {
+    fn build_removal_check(&self) -> RemovalCheck {
         let replica = self.replica;
-        Removal {
-            node: replica.node(),
+        RemovalCheck {
+            node: replica.node_id(),
             name: replica.config.name.clone(),
             data_dir: replica.config.data_dir.clone(),
             store: replica.store.clone(),
-            inviter: replica.inviter(),
+            join_client: replica.join_client(),
             leadership: self.leadership.clone(),
             contact: replica.contact.clone(),
             lifecycle: replica.lifecycle.clone(),
@@ -240,48 +245,48 @@ impl Startup<'_> {
         }
     }
 
-    fn succession(&self) -> Succession {
+    fn build_superseded_check(&self) -> SupersededCheck {
         let replica = self.replica;
-        Succession {
-            node: replica.node(),
+        SupersededCheck {
+            node: replica.node_id(),
             name: replica.config.name.clone(),
             data_dir: replica.config.data_dir.clone(),
             raft: self.raft.clone(),
-            inviter: replica.inviter(),
-            rival_check: replica.rival_check(),
+            join_client: replica.join_client(),
+            duplicate_restore_check: replica.duplicate_restore_check(),
             contact: replica.contact.clone(),
             lifecycle: replica.lifecycle.clone(),
         }
     }
 
-    fn changer(&self, group_commit: &Arc<GroupCommit>) -> MemberChanger {
+    fn build_member_changer(&self, group_commit: &Arc<GroupCommit>) -> MemberChanger {
         MemberChanger {
-            node: self.replica.node(),
+            node: self.replica.node_id(),
             address: self.replica.config.address.clone(),
             raft: self.raft.clone(),
             members: self.members.clone(),
-            inviter: self.replica.inviter(),
-            survey: self.survey(),
+            join_client: self.replica.join_client(),
+            poller: self.build_poller(),
             applied: self.replica.applied.clone(),
-            transfer: self.transfer(group_commit),
+            transfer: self.build_leadership_transfer(group_commit),
             changing: Arc::default(),
         }
     }
 
-    fn transfer(&self, group_commit: &Arc<GroupCommit>) -> LeadershipTransfer {
+    fn build_leadership_transfer(&self, group_commit: &Arc<GroupCommit>) -> LeadershipTransfer {
         LeadershipTransfer {
-            node: self.replica.node(),
+            node: self.replica.node_id(),
             raft: self.raft.clone(),
             members: self.members.clone(),
             leadership: self.leadership.clone(),
             group_commit: group_commit.clone(),
             peers: self.replica.peers.clone(),
-            survey: self.survey(),
+            poller: self.build_poller(),
             election_min: self.replica.config.timings.election_min,
         }
     }
 
-    fn member_changes(&self, changer: &Arc<MemberChanger>) -> ChangeRouter {
+    fn build_change_router(&self, changer: &Arc<MemberChanger>) -> ChangeRouter {
         ChangeRouter {
             changer: changer.clone(),
             leadership: self.leadership.clone(),
@@ -291,7 +296,7 @@ impl Startup<'_> {
         }
     }
 
-    fn snapshot_schedule(&self) -> SnapshotSchedule {
+    fn build_snapshot_schedule(&self) -> SnapshotSchedule {
         let replica = self.replica;
         let inputs = ScheduleInputs {
             raft: self.raft.clone(),
@@ -304,11 +309,11 @@ impl Startup<'_> {
         SnapshotSchedule::new(inputs, replica.config.snapshots.clone(), replica.config.disk_watermark)
     }
 
-    fn housekeeping(
+    fn build_housekeeping(
         &self,
         proposer: &Arc<Proposer>,
         changer: &Arc<MemberChanger>,
-        comparison: &Arc<Comparison>,
+        comparison: &Arc<DivergenceDetector>,
     ) -> Housekeeping {
         let replica = self.replica;
         let rules = VersionUpgrader {
@@ -321,15 +326,15 @@ impl Startup<'_> {
             bootstrap_version: read_bootstrap_version(&replica.config.data_dir),
         };
         Housekeeping {
-            snapshots: self.snapshot_schedule(),
+            snapshots: self.build_snapshot_schedule(),
             disk: replica.disk.clone(),
             reserve: replica.reserve.clone(),
             watermark: replica.watermark.clone(),
             leadership: self.leadership.clone(),
-            survey: self.survey(),
+            poller: self.build_poller(),
             builds: replica.builds.clone(),
             comparison: comparison.clone(),
-            rules,
+            version_upgrader: rules,
             changer: changer.clone(),
             timings: replica.config.timings.clone(),
         }

@@ -35,7 +35,7 @@ impl GatedCommands {
     }
 
     /// Inserts the rejections among the other commands' outcomes, so that each outcome is at its command's position.
-    pub(crate) fn insert_into(self, outcomes: &mut Vec<Result<Outcome, Rejection>>) {
+    pub(crate) fn insert_rejections_into(self, outcomes: &mut Vec<Result<Outcome, Rejection>>) {
         for (at, refused) in self.0 {
             outcomes.insert(at.min(outcomes.len()), Err(refused));
         }
@@ -61,7 +61,7 @@ mod tests {
         assert_eq!(*gated.remove_from(all.clone()), [command("b"), command("d")]);
         let done = |revision| Ok(Outcome { revision, ..Outcome::default() });
         let mut outcomes = vec![done(7), done(8)];
-        gated.insert_into(&mut outcomes);
+        gated.insert_rejections_into(&mut outcomes);
         assert_eq!(outcomes, [Err(refused("a")), done(7), Err(refused("c")), done(8)]);
         assert_eq!(GatedCommands::default().remove_from(all.clone()), all);
     }

@@ -17,11 +17,11 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::config::Limits;
 use crate::error::ProposeError;
 use crate::telemetry::Traces;
-use crate::time::leader_clock::{BELIEVED_LEAD, LeaderClock, entries_behind, wall_clock};
+use crate::time::leader_clock::{LeaderClock, TRUSTED_CLOCK_LEAD_MAX, catch_up_entry_count, wall_clock_ms};
 use crate::types::{Member, NodeId, Proposal, Raft, TypeConfig};
 
 /// The minimum interval between two attempts in a term to confirm the wall clock. Each attempt delays commands.
-const CONFIRM_EVERY: Duration = Duration::from_secs(10);
+const CLOCK_CONFIRM_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Returns the wall clock's time if a majority of voters confirm it.
 pub(crate) type ConfirmClock = Box<dyn Fn() -> BoxFuture<'static, Option<Millis>> + Send + Sync>;
@@ -40,21 +40,21 @@ pub struct Proposed {
 /// The leader's proposal queue.
 #[derive(Debug)]
 pub(crate) struct GroupCommit {
-    queue: mpsc::UnboundedSender<Caller>,
+    queue: mpsc::UnboundedSender<QueuedProposal>,
     limits: Limits,
-    waiting: Arc<Waiting>,
+    waiting: Arc<QueueSize>,
     /// The number of callers that are waiting for a result.
     unanswered: watch::Sender<usize>,
 }
 
 /// The number and total size of the queued commands.
 #[derive(Debug, Default)]
-struct Waiting {
+struct QueueSize {
     commands: AtomicUsize,
     bytes: AtomicUsize,
 }
 
-struct Caller {
+struct QueuedProposal {
     commands: Arc<Vec<Command>>,
     bytes: usize,
     /// After this the commands are not proposed any more.
@@ -69,14 +69,14 @@ struct Caller {
 #[derive(Debug, Default)]
 struct Claim(AtomicU8);
 
-const FREE: u8 = 0;
-const TAKEN: u8 = 1;
-const GIVEN_UP: u8 = 2;
+const UNCLAIMED: u8 = 0;
+const PROPOSED: u8 = 1;
+const ABANDONED: u8 = 2;
 
 impl Claim {
     /// Returns `false` if another claim was made before.
-    fn make(&self, claim: u8) -> bool {
-        self.0.compare_exchange(FREE, claim, Ordering::AcqRel, Ordering::Acquire).is_ok()
+    fn try_claim(&self, claim: u8) -> bool {
+        self.0.compare_exchange(UNCLAIMED, claim, Ordering::AcqRel, Ordering::Acquire).is_ok()
     }
 }
 
@@ -90,7 +90,7 @@ impl GroupCommit {
         confirm_clock: ConfirmClock,
     ) -> (GroupCommit, impl Future<Output = ()> + Send) {
         let (queue, incoming) = mpsc::unbounded_channel();
-        let waiting = Arc::new(Waiting::default());
+        let waiting = Arc::new(QueueSize::default());
         let batcher = Batcher {
             raft,
             store,
@@ -98,11 +98,11 @@ impl GroupCommit {
             leadership,
             clock: LeaderClock::default(),
             confirm_clock,
-            asked: None,
+            last_clock_check: None,
             stamped: (0, 0),
             waiting: waiting.clone(),
             incoming,
-            left_over: None,
+            next_batch_first: None,
             in_flight: FuturesUnordered::new(),
         };
         (GroupCommit { queue, limits, waiting, unanswered: watch::Sender::new(0) }, batcher.run())
@@ -116,18 +116,19 @@ impl GroupCommit {
         bytes: usize,
         deadline: Instant,
     ) -> Result<Proposed, ProposeError> {
-        self.admit(commands.len(), bytes)?;
-        let _unanswered = Unanswered::new(&self.unanswered);
+        self.reserve_queue_space(commands.len(), bytes)?;
+        let _unanswered = PendingCallerGuard::new(&self.unanswered);
         let claim = Arc::new(Claim::default());
         let (reply, answer) = oneshot::channel();
-        let caller = Caller { commands, bytes, deadline, claim: claim.clone(), traces: Traces::current(), reply };
+        let caller =
+            QueuedProposal { commands, bytes, deadline, claim: claim.clone(), traces: Traces::current(), reply };
         self.queue.send(caller).map_err(|_| ProposeError::Stopping)?;
         match tokio::time::timeout_at(deadline.into(), answer).await {
             Ok(Ok(answer)) => answer,
             // The batcher ended while the commands were in its queue.
-            Ok(Err(_)) if claim.make(GIVEN_UP) => Err(ProposeError::Stopping),
+            Ok(Err(_)) if claim.try_claim(ABANDONED) => Err(ProposeError::Stopping),
             Ok(Err(_)) => Err(ProposeError::Unknown { why: "this replica stopped".to_owned() }),
-            Err(_) if claim.make(GIVEN_UP) => Err(waited_too_long()),
+            Err(_) if claim.try_claim(ABANDONED) => Err(queue_timeout_error()),
             Err(_) => Err(ProposeError::Unknown { why: "not applied before the deadline".to_owned() }),
         }
     }
@@ -138,7 +139,7 @@ impl GroupCommit {
         drop(tokio::time::timeout_at(deadline.into(), unanswered.wait_for(|callers| *callers == 0)).await);
     }
 
-    fn admit(&self, commands: usize, bytes: usize) -> Result<(), ProposeError> {
+    fn reserve_queue_space(&self, commands: usize, bytes: usize) -> Result<(), ProposeError> {
         // A proposal without commands takes a place in the queue, too.
         let count = commands.max(1);
         let all_commands = self.waiting.commands.fetch_add(count, Ordering::AcqRel) + count;
@@ -152,22 +153,22 @@ impl GroupCommit {
 }
 
 /// Counts a caller until it has its result or is cancelled.
-struct Unanswered<'a>(&'a watch::Sender<usize>);
+struct PendingCallerGuard<'a>(&'a watch::Sender<usize>);
 
-impl Unanswered<'_> {
-    fn new(callers: &watch::Sender<usize>) -> Unanswered<'_> {
+impl PendingCallerGuard<'_> {
+    fn new(callers: &watch::Sender<usize>) -> PendingCallerGuard<'_> {
         callers.send_modify(|callers| *callers += 1);
-        Unanswered(callers)
+        PendingCallerGuard(callers)
     }
 }
 
-impl Drop for Unanswered<'_> {
+impl Drop for PendingCallerGuard<'_> {
     fn drop(&mut self) {
         self.0.send_modify(|callers| *callers -= 1);
     }
 }
 
-impl Waiting {
+impl QueueSize {
     fn remove(&self, commands: usize, bytes: usize) {
         self.commands.fetch_sub(commands.max(1), Ordering::AcqRel);
         self.bytes.fetch_sub(bytes, Ordering::AcqRel);
@@ -178,7 +179,7 @@ type WriteResult = Result<ClientWriteResponse<TypeConfig>, ClientWriteError<Node
 
 /// An entry that openraft was given and that is not applied yet.
 struct InFlight {
-    callers: Vec<Caller>,
+    callers: Vec<QueuedProposal>,
     /// Whether openraft gave the entry to the log. If not, it can never be committed.
     logged: Arc<AtomicBool>,
 }
@@ -192,13 +193,13 @@ struct Batcher {
     clock: LeaderClock,
     confirm_clock: ConfirmClock,
     /// The term and the time of the last call of `confirm_clock`.
-    asked: Option<(u64, Instant)>,
+    last_clock_check: Option<(u64, Instant)>,
     /// The term of the last entry that was proposed, and the ledger's time once that entry is applied.
     stamped: (u64, Millis),
-    waiting: Arc<Waiting>,
-    incoming: mpsc::UnboundedReceiver<Caller>,
+    waiting: Arc<QueueSize>,
+    incoming: mpsc::UnboundedReceiver<QueuedProposal>,
     /// The first caller whose commands did not fit into the last entry.
-    left_over: Option<Caller>,
+    next_batch_first: Option<QueuedProposal>,
     in_flight: FuturesUnordered<BoxFuture<'static, (Option<WriteResult>, InFlight)>>,
 }
 
@@ -206,14 +207,14 @@ impl Batcher {
     async fn run(mut self) {
         loop {
             let room = self.in_flight.len() < self.limits.entries_in_flight;
-            if room && let Some(first) = self.left_over.take() {
-                self.submit(first).await;
+            if room && let Some(first) = self.next_batch_first.take() {
+                self.propose_batch(first).await;
                 continue;
             }
             tokio::select! {
                 Some((result, entry)) = self.in_flight.next() => entry.finish(result),
                 first = self.incoming.recv(), if room => match first {
-                    Some(first) => self.submit(first).await,
+                    Some(first) => self.propose_batch(first).await,
                     None => return,
                 },
                 // After this replica has lost leadership, the outcome of entries in flight may stay unknown for long.
@@ -234,63 +235,65 @@ impl Batcher {
     }
 
     /// Proposes one entry with the commands of `first` and of as many other callers as fit.
-    async fn submit(&mut self, first: Caller) {
+    async fn propose_batch(&mut self, first: QueuedProposal) {
         // This may wait, so it comes before the check of the callers' deadlines.
-        self.check_clock().await;
-        let callers = self.gather(first);
+        self.confirm_clock_if_far_ahead().await;
+        let callers = self.collect_batch(first);
         let Some(term) = *self.leadership.borrow() else {
             let leader = self.raft.metrics().borrow().current_leader;
-            return refuse(callers, &ProposeError::NotLeader { leader });
+            return fail_callers(callers, &ProposeError::NotLeader { leader });
         };
         let commands: Vec<&Command> = callers.iter().flat_map(|caller| caller.commands.iter()).collect();
-        let now = self.now(term);
-        self.catch_up(term, now).await;
+        let now = self.leader_time(term);
+        self.advance_ledger_time(term, now).await;
         let proposed = Proposal::encode(now, &commands);
         let mut proposal = match proposed {
             Ok(proposal) => proposal,
             Err(error) => {
                 let why = format!("the commands cannot be encoded: {error}");
-                return refuse(callers, &ProposeError::Deadline { why });
+                return fail_callers(callers, &ProposeError::Deadline { why });
             }
         };
         let logged = Arc::new(AtomicBool::new(false));
         proposal.logged = Some(logged.clone());
-        proposal.traces = Traces::of_all(callers.iter().map(|caller| &caller.traces));
+        proposal.traces = Traces::merge(callers.iter().map(|caller| &caller.traces));
         let entry = InFlight { callers, logged };
         match self.raft.client_write_ff(proposal).await {
             Ok(answer) => self.in_flight.push(Box::pin(async move { (answer.await.ok(), entry) })),
-            Err(_stopped) => refuse(entry.callers, &ProposeError::Stopping),
+            Err(_stopped) => fail_callers(entry.callers, &ProposeError::Stopping),
         }
     }
 
-    fn now(&mut self, term: u64) -> Millis {
+    fn leader_time(&mut self, term: u64) -> Millis {
         self.clock.now(term, || self.store.read(|ledger| ledger.tables().clock().time))
     }
 
     /// Asks the voters to confirm a wall clock that is too far ahead to be trusted, as it is after a long downtime.
-    async fn check_clock(&mut self) {
+    async fn confirm_clock_if_far_ahead(&mut self) {
         let Some(term) = *self.leadership.borrow() else { return };
-        let has_asked = self.asked.is_some_and(|(asked, at)| asked == term && at.elapsed() < CONFIRM_EVERY);
-        if has_asked || wall_clock().saturating_sub(self.now(term)) <= BELIEVED_LEAD {
+        let checked_recently = self
+            .last_clock_check
+            .is_some_and(|(last_clock_check, at)| last_clock_check == term && at.elapsed() < CLOCK_CONFIRM_INTERVAL);
+        if checked_recently || wall_clock_ms().saturating_sub(self.leader_time(term)) <= TRUSTED_CLOCK_LEAD_MAX {
             return;
         }
         if let Some(wall) = (self.confirm_clock)().await {
-            let seconds = wall.saturating_sub(self.now(term)) / 1_000;
+            let seconds = wall.saturating_sub(self.leader_time(term)) / 1_000;
             tracing::warn!(seconds, "a majority of clocks is far ahead of the ledger; advancing the ledger's time");
-            self.clock.believe(term, wall);
+            self.clock.trust_wall_clock(term, wall);
         }
-        self.asked = Some((term, Instant::now()));
+        self.last_clock_check = Some((term, Instant::now()));
     }
 
     /// Proposes empty entries if the ledger's time is far behind the leader's, because one entry moves it by a bounded
     /// step. Otherwise a period that the next entry begins would end early. Nothing waits for these entries: they are
     /// applied before the next one.
-    async fn catch_up(&mut self, term: u64, now: Millis) {
+    async fn advance_ledger_time(&mut self, term: u64, now: Millis) {
         let clock = self.store.read(|ledger| ledger.tables().clock());
         // Entries that are not applied yet have caught up already.
         let (last_term, last) = std::mem::replace(&mut self.stamped, (term, now));
         let reached = if last_term == term { last.max(clock.time) } else { clock.time };
-        let behind = entries_behind(reached, now, clock.rules);
+        let behind = catch_up_entry_count(reached, now, clock.rules);
         for _ in 0..behind {
             let Ok(empty) = Proposal::encode(now, &[]) else { return };
             if self.raft.client_write_ff(empty).await.is_err() {
@@ -300,7 +303,7 @@ impl Batcher {
     }
 
     /// Dequeues proposals, starting with `first`, until the entry is full or the queue is empty.
-    fn gather(&mut self, first: Caller) -> Vec<Caller> {
+    fn collect_batch(&mut self, first: QueuedProposal) -> Vec<QueuedProposal> {
         let ((mut commands, mut bytes), now) = ((0, 0), Instant::now());
         let mut callers = Vec::new();
         let mut next = Some(first);
@@ -308,16 +311,16 @@ impl Batcher {
             commands += caller.commands.len();
             bytes += caller.bytes;
             if !callers.is_empty() && (commands > self.limits.entry_commands || bytes > self.limits.entry_bytes) {
-                self.left_over = Some(caller);
+                self.next_batch_first = Some(caller);
                 break;
             }
             self.waiting.remove(caller.commands.len(), caller.bytes);
             // A caller that went away before its deadline has made no claim.
             if now >= caller.deadline {
-                if caller.claim.make(GIVEN_UP) {
-                    caller.answer(Err(waited_too_long()));
+                if caller.claim.try_claim(ABANDONED) {
+                    caller.send_result(Err(queue_timeout_error()));
                 }
-            } else if caller.claim.make(TAKEN) {
+            } else if caller.claim.try_claim(PROPOSED) {
                 callers.push(caller);
             }
             next = self.incoming.try_recv().ok();
@@ -326,18 +329,18 @@ impl Batcher {
     }
 }
 
-fn waited_too_long() -> ProposeError {
+fn queue_timeout_error() -> ProposeError {
     ProposeError::Deadline { why: "the commands were still queued".to_owned() }
 }
 
-fn refuse(callers: Vec<Caller>, error: &ProposeError) {
+fn fail_callers(callers: Vec<QueuedProposal>, error: &ProposeError) {
     for caller in callers {
-        caller.answer(Err(error.clone()));
+        caller.send_result(Err(error.clone()));
     }
 }
 
-impl Caller {
-    fn answer(self, answer: Result<Proposed, ProposeError>) {
+impl QueuedProposal {
+    fn send_result(self, answer: Result<Proposed, ProposeError>) {
         // A caller whose deadline has passed is gone.
         drop(self.reply.send(answer));
     }
@@ -347,23 +350,23 @@ impl InFlight {
     /// `result` is `None` if openraft dropped the entry without an answer.
     fn finish(self, result: Option<WriteResult>) {
         let error = match result {
-            Some(Ok(response)) => return self.distribute(response),
+            Some(Ok(response)) => return self.distribute_outcomes(response),
             Some(Err(ClientWriteError::ForwardToLeader(forward))) if !self.logged.load(Ordering::Acquire) => {
                 ProposeError::NotLeader { leader: forward.leader_id }
             }
             Some(Err(error)) => ProposeError::Unknown { why: error.to_string() },
             None => ProposeError::Unknown { why: "this replica stopped".to_owned() },
         };
-        refuse(self.callers, &error);
+        fail_callers(self.callers, &error);
     }
 
     /// Gives each caller the outcomes of its own commands.
-    fn distribute(self, response: ClientWriteResponse<TypeConfig>) {
+    fn distribute_outcomes(self, response: ClientWriteResponse<TypeConfig>) {
         let (index, term) = (response.log_id.index, response.log_id.leader_id.term);
         let mut outcomes = response.data.outcomes.into_iter();
         for caller in self.callers {
             let outcomes = outcomes.by_ref().take(caller.commands.len()).collect();
-            caller.answer(Ok(Proposed { index, term, outcomes }));
+            caller.send_result(Ok(Proposed { index, term, outcomes }));
         }
     }
 }

@@ -19,7 +19,7 @@ use crate::network::members::Members;
 use crate::network::{CallError, Peers, refusal};
 use crate::storage::applied::Applied;
 use crate::storage::disk::Watermark;
-use crate::telemetry::in_current_trace;
+use crate::telemetry::new_traced_request;
 use crate::time::deadline::pause_before_retry;
 use crate::types::{Member, NodeId};
 
@@ -42,19 +42,19 @@ impl Proposer {
     /// Proposes these commands as part of one entry, on the leader. A call that may have reached the leader is never
     /// retried.
     pub(crate) async fn propose(&self, commands: Vec<Command>, deadline: Instant) -> Result<Proposed, ProposeError> {
-        let gated = self.gated(&commands, deadline).await?;
+        let gated = self.find_gated_commands(&commands, deadline).await?;
         let mut proposed = self.propose_ungated(gated.remove_from(Arc::new(commands)), deadline).await?;
-        gated.insert_into(&mut proposed.outcomes);
+        gated.insert_rejections_into(&mut proposed.outcomes);
         Ok(proposed)
     }
 
     /// Fails unless this replica is the leader.
-    pub(crate) async fn propose_here(
+    pub(crate) async fn propose_as_leader(
         &self,
         commands: Vec<Command>,
         deadline: Instant,
     ) -> Result<Proposed, ProposeError> {
-        let bytes = self.encode(&commands)?.len();
+        let bytes = self.encode_within_limits(&commands)?.len();
         self.propose_encoded(Arc::new(commands), bytes, deadline).await
     }
 
@@ -69,23 +69,27 @@ impl Proposer {
             return Err(ProposeError::Stopping);
         }
         if self.leadership.term().is_none() || self.leadership.is_transferring() {
-            return Err(ProposeError::NotLeader { leader: self.members.other_leader().map(|(node, _)| node) });
+            return Err(ProposeError::NotLeader { leader: self.members.remote_leader().map(|(node, _)| node) });
         }
-        self.watermark.admit(&commands)?;
+        self.watermark.check_space_for(&commands)?;
         let gated = GatedCommands::new(&commands, self.applied.borrow().rules);
         let mut proposed = self.group_commit.propose(gated.remove_from(commands), bytes, deadline).await?;
-        gated.insert_into(&mut proposed.outcomes);
+        gated.insert_rejections_into(&mut proposed.outcomes);
         Ok(proposed)
     }
 
     /// The commands that the current cluster version does not support yet. A replica that is behind may not know the
     /// current version, so it catches up before it refuses a command.
-    async fn gated(&self, commands: &[Command], deadline: Instant) -> Result<GatedCommands, ProposeError> {
+    async fn find_gated_commands(
+        &self,
+        commands: &[Command],
+        deadline: Instant,
+    ) -> Result<GatedCommands, ProposeError> {
         let gated = || GatedCommands::new(commands, self.applied.borrow().rules);
         if gated().is_empty() {
             return Ok(GatedCommands::default());
         }
-        self.reads.wait(deadline).await.map_err(|error| match error {
+        self.reads.wait_until_linearizable(deadline).await.map_err(|error| match error {
             ReadError::Deadline { why } => ProposeError::Deadline { why },
             ReadError::NotReady { why } => ProposeError::NotReady { why },
             ReadError::Stopping => ProposeError::Stopping,
@@ -94,9 +98,9 @@ impl Proposer {
     }
 
     async fn propose_ungated(&self, commands: Arc<Vec<Command>>, deadline: Instant) -> Result<Proposed, ProposeError> {
-        let encoded = self.encode(&commands)?;
+        let encoded = self.encode_within_limits(&commands)?;
         // A replica that finds no leader for longer than elections take may be cut off. Its client then asks another one.
-        let pauses_end = deadline.min(Instant::now() + self.timings.election_max * 4);
+        let retry_deadline = deadline.min(Instant::now() + self.timings.election_max * 4);
         // The leader named by the last replica that was contacted.
         let mut hint = None;
         loop {
@@ -104,29 +108,29 @@ impl Proposer {
                 Err(ProposeError::NotLeader { leader }) => {
                     let named = leader.or(hint.take()).filter(|node| *node != self.node);
                     let named = named.and_then(|node| Some((node, self.members.get(node)?)));
-                    let Some(leader) = named.or_else(|| self.members.other_leader()) else {
-                        self.pause(pauses_end, "no leader is known").await?;
+                    let Some(leader) = named.or_else(|| self.members.remote_leader()) else {
+                        self.wait_before_retry(retry_deadline, "no leader is known").await?;
                         continue;
                     };
                     leader
                 }
                 done => return done,
             };
-            match self.forward(node, &member, encoded.clone(), deadline).await {
+            match self.forward_to_leader(node, &member, encoded.clone(), deadline).await {
                 Err(ProposeError::NotLeader { leader }) => {
                     // A replica that names itself has been elected and is not ready to lead yet.
                     hint = leader.filter(|leader| *leader != node);
-                    self.pause(pauses_end, "the contacted replica is not the leader").await?;
+                    self.wait_before_retry(retry_deadline, "the contacted replica is not the leader").await?;
                 }
-                Err(ProposeError::Stopping) => self.pause(pauses_end, "the leader is stopping").await?,
-                Err(ProposeError::NotReady { why }) => self.pause(pauses_end, &why).await?,
+                Err(ProposeError::Stopping) => self.wait_before_retry(retry_deadline, "the leader is stopping").await?,
+                Err(ProposeError::NotReady { why }) => self.wait_before_retry(retry_deadline, &why).await?,
                 done => return done,
             }
         }
     }
 
     /// Encodes commands, and refuses those that do not fit into one entry.
-    fn encode(&self, commands: &[Command]) -> Result<Vec<u8>, ProposeError> {
+    fn encode_within_limits(&self, commands: &[Command]) -> Result<Vec<u8>, ProposeError> {
         let limits = &self.limits;
         let too_large = |unit, size, max| Err(ProposeError::TooLarge { unit, size, max });
         if commands.len() > limits.entry_commands {
@@ -139,14 +143,14 @@ impl Proposer {
         }
     }
 
-    async fn pause(&self, deadline: Instant, why: &str) -> Result<(), ProposeError> {
+    async fn wait_before_retry(&self, deadline: Instant, why: &str) -> Result<(), ProposeError> {
         let has_time = pause_before_retry(self.timings.heartbeat, deadline).await;
         if has_time { Ok(()) } else { Err(ProposeError::Deadline { why: why.to_owned() }) }
     }
 
     /// The deadline is sent as a time on the leader's own clock, so the leader rejects commands that were delayed in
     /// transit.
-    async fn forward(
+    async fn forward_to_leader(
         &self,
         node: NodeId,
         member: &Member,
@@ -155,23 +159,23 @@ impl Proposer {
     ) -> Result<Proposed, ProposeError> {
         use pb::propose_response::Result as Answer;
         let not_ready = |why: String| ProposeError::NotReady { why };
-        let client = self.peers.messages(&member.address);
+        let client = self.peers.message_client(&member.address);
         let mut client = client.map_err(|status| not_ready(status.to_string()))?;
         let leader_time = self.contact.leader_time();
         let leader_time = leader_time.ok_or_else(|| not_ready("the leader's clock is not known yet".to_owned()))?;
         let request = pb::ProposeRequest {
-            route: Some(self.peers.route(node)),
+            route: Some(self.peers.route_to(node)),
             commands: commands.into(),
             term: leader_time.term,
-            deadline_ms: leader_time.at(deadline),
+            deadline_ms: leader_time.leader_millis_at(deadline),
         };
         // The leader enforces the deadline itself. Its response needs a moment longer.
         let timeout = deadline + self.timings.heartbeat / 4;
         let unknown = |why: String| ProposeError::Unknown { why };
-        let answer = match tokio::time::timeout_at(timeout.into(), client.propose(in_current_trace(request))).await {
+        let answer = match tokio::time::timeout_at(timeout.into(), client.propose(new_traced_request(request))).await {
             Ok(Ok(answer)) => answer.into_inner(),
             Ok(Err(status)) => {
-                return Err(match CallError::of(&status) {
+                return Err(match CallError::from_status(&status) {
                     CallError::NotDone(why) => not_ready(why),
                     CallError::Unknown(why) => unknown(why),
                 });
@@ -184,7 +188,7 @@ impl Proposer {
                 let outcomes = outcomes.map_err(|error| unknown(error.to_string()))?;
                 Ok(Proposed { index: applied.index, term: applied.term, outcomes })
             }
-            Some(Answer::Refused(refused)) => Err(refusal::propose_error_of(refused)),
+            Some(Answer::Refused(refused)) => Err(refusal::decode_propose_error(refused)),
             None => Err(unknown("empty response from the leader".to_owned())),
         }
     }

@@ -57,7 +57,7 @@ struct Reader {
 impl ReadIndex {
     /// The second value is the task that runs the rounds. The caller spawns it.
     pub(crate) fn new(
-        rounds: Rounds,
+        rounds: ReadIndexRounds,
         applied: watch::Receiver<Applied>,
     ) -> (ReadIndex, impl Future<Output = ()> + Send) {
         let (queue, incoming) = mpsc::unbounded_channel();
@@ -66,8 +66,8 @@ impl ReadIndex {
     }
 
     /// Waits until the local ledger has everything committed before the call.
-    pub(crate) async fn wait(&self, deadline: Instant) -> Result<(), ReadError> {
-        let index = self.confirm(deadline).await?;
+    pub(crate) async fn wait_until_linearizable(&self, deadline: Instant) -> Result<(), ReadError> {
+        let index = self.confirm_read_index(deadline).await?;
         let mut applied = self.applied.clone();
         let reached = applied.wait_for(|applied| applied.index() >= Some(index));
         if matches!(tokio::time::timeout_at(deadline.into(), reached).await, Ok(Ok(_))) {
@@ -77,7 +77,7 @@ impl ReadIndex {
     }
 
     /// A read index that is confirmed after the call. A round that fails is repeated until the deadline.
-    pub(crate) async fn confirm(&self, deadline: Instant) -> Result<u64, ReadError> {
+    pub(crate) async fn confirm_read_index(&self, deadline: Instant) -> Result<u64, ReadError> {
         let mut why = "no quorum confirmed the read index".to_owned();
         loop {
             let (reply, answer) = oneshot::channel();
@@ -96,7 +96,7 @@ impl ReadIndex {
 }
 
 /// Obtains read indexes: from a quorum on the leader, and from the leader on a follower.
-pub(crate) struct Rounds {
+pub(crate) struct ReadIndexRounds {
     pub(crate) raft: Raft,
     pub(crate) leadership: Arc<Leadership>,
     pub(crate) members: Members,
@@ -104,7 +104,7 @@ pub(crate) struct Rounds {
     pub(crate) heartbeat: Duration,
 }
 
-impl Rounds {
+impl ReadIndexRounds {
     /// A round answers all readers that asked before it began, and none that ask later. A later reader may have to see
     /// entries that were committed after this round's index was read.
     async fn run(self, mut incoming: mpsc::UnboundedReceiver<Reader>) {
@@ -113,7 +113,7 @@ impl Rounds {
             while let Ok(reader) = incoming.try_recv() {
                 readers.push(reader);
             }
-            let answer = self.hold().await;
+            let answer = self.run_round().await;
             for reader in readers {
                 // A reader whose deadline has passed is gone.
                 drop(reader.reply.send(answer.clone()));
@@ -121,9 +121,9 @@ impl Rounds {
         }
     }
 
-    async fn hold(&self) -> Answer {
+    async fn run_round(&self) -> Answer {
         if self.leadership.term().is_none() {
-            return self.ask_leader().await;
+            return self.request_from_leader().await;
         }
         if self.leadership.is_transferring() {
             return Err(RoundError::Transferring);
@@ -132,13 +132,13 @@ impl Rounds {
         Ok(index.map_or(0, |id| id.index))
     }
 
-    async fn ask_leader(&self) -> Answer {
+    async fn request_from_leader(&self) -> Answer {
         use pb::read_index_response::Result as Response;
-        let (node, member) = self.members.other_leader().ok_or(RoundError::NoLeader)?;
-        let mut client = self.peers.messages(&member.address).map_err(RoundError::Connect)?;
+        let (node, member) = self.members.remote_leader().ok_or(RoundError::NoLeader)?;
+        let mut client = self.peers.message_client(&member.address).map_err(RoundError::Connect)?;
         // This is enough for one round. A reader that has time left asks again.
         let timeout = self.heartbeat * 2;
-        let request = pb::ReadIndexRequest { route: Some(self.peers.route(node)), timeout_ms: millis(timeout) };
+        let request = pb::ReadIndexRequest { route: Some(self.peers.route_to(node)), timeout_ms: millis(timeout) };
         let response = match tokio::time::timeout(timeout * 2, client.read_index(request)).await {
             Ok(Ok(response)) => response.into_inner(),
             Ok(Err(status)) => return Err(RoundError::Call(status)),

@@ -11,13 +11,13 @@ use crate::config::Timings;
 use crate::election::Leadership;
 use crate::storage::applied::Applied;
 use crate::storage::disk::Watermark;
-use crate::time::leader_clock::{BELIEVED_LEAD, wall_clock};
+use crate::time::leader_clock::{TRUSTED_CLOCK_LEAD_MAX, wall_clock_ms};
 
 /// The minimum interval between two attempts to apply expired deadlines. The first may have no effect, because the
 /// leader's clock may be slightly behind the ledger's.
-const RETRY: Duration = Duration::from_millis(10);
+const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 /// The maximum interval between two checks of the clock, because the wall clock may be stepped.
-const LOOK_AGAIN: Duration = Duration::from_mins(1);
+const POLL_INTERVAL_MAX: Duration = Duration::from_mins(1);
 
 /// Proposes empty entries while this replica leads, whenever something in the ledger is due.
 pub(crate) struct Timers {
@@ -42,17 +42,17 @@ impl Timers {
             let tick = (time > 0).then(|| time.saturating_add(TIME_STEP_MAX / 2));
             let due = due.into_iter().chain(tick).min();
             let wait = due.map(|due| Duration::from_millis(due.saturating_sub(self.applied.borrow().now())));
-            let has_room = self.watermark.admit(&[]).is_ok();
+            let has_room = self.watermark.check_space_for(&[]).is_ok();
             // After a long downtime, only a proposal gets the wall clock confirmed, and so reveals which deadlines have
             // expired.
             let is_new_term = std::mem::replace(&mut last_term, current) != current;
-            let is_far_behind = time > 0 && wall_clock().saturating_sub(time) > BELIEVED_LEAD;
+            let is_far_behind = time > 0 && wall_clock_ms().saturating_sub(time) > TRUSTED_CLOCK_LEAD_MAX;
             let wait = if self.store.has_trim_backlog() { Some(Duration::ZERO) } else { wait };
             if (wait == Some(Duration::ZERO) || (is_new_term && is_far_behind)) && has_room {
                 self.propose_empty().await;
             }
-            let least = if has_room { RETRY } else { self.timings.housekeeping };
-            let wait = wait.unwrap_or(LOOK_AGAIN).clamp(least, LOOK_AGAIN.max(least));
+            let least = if has_room { RETRY_INTERVAL } else { self.timings.housekeeping };
+            let wait = wait.unwrap_or(POLL_INTERVAL_MAX).clamp(least, POLL_INTERVAL_MAX.max(least));
             tokio::select! {
                 () = tokio::time::sleep(wait) => {}
                 changed = self.applied.changed() => if changed.is_err() { return },

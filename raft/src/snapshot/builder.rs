@@ -8,7 +8,7 @@ use std::time::Instant;
 use holdfast_statemachine::{Store, StoreError};
 use openraft::{RaftSnapshotBuilder, Snapshot};
 
-use super::directory::{SnapshotDir, meta_of};
+use super::directory::{SnapshotDir, to_raft_meta};
 use crate::error::Error;
 use crate::storage::applied::Position;
 use crate::telemetry::Telemetry;
@@ -26,11 +26,11 @@ impl SnapshotBuilder {
     /// The snapshot holds the rows as they are when the scan begins. The store keeps the old values of rows that change
     /// meanwhile, up to a bound, and beyond that bound another scan begins.
     pub(crate) fn build(&self) -> Result<(SnapshotMeta, SnapshotFile), Error> {
-        let (part, began) = (self.snapshots.new_part(), Instant::now());
+        let (part, began) = (self.snapshots.new_part_file(), Instant::now());
         loop {
             match self.store.begin_snapshot().write_to(&part.path) {
                 Ok(info) => {
-                    let meta = meta_of(&info)?;
+                    let meta = to_raft_meta(&info)?;
                     let file = self.snapshots.keep(&part, &meta, meta.last_log_id.map(|id| id.index))?;
                     tracing::info!(snapshot = meta.snapshot_id, "took a snapshot");
                     self.telemetry.metrics.snapshot_take.observe(began.elapsed().as_secs_f64());
@@ -59,7 +59,7 @@ impl SnapshotBuilder {
         let position = Position::decode(self.store.position().as_deref()).ok();
         let applied = position.and_then(|position| position.applied);
         let newest = self.snapshots.newest().filter(|(meta, _)| meta.last_log_id <= applied);
-        newest.unwrap_or_else(|| (SnapshotMeta::default(), self.snapshots.new_part()))
+        newest.unwrap_or_else(|| (SnapshotMeta::default(), self.snapshots.new_part_file()))
     }
 }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use holdfast_statemachine::{Revision, Rules};
 use serde::Serialize;
 
-use super::directory::{meta_of, read_verified};
+use super::directory::{read_verified, to_raft_meta};
 use crate::error::Error;
 
 /// A summary of a snapshot file.
@@ -33,7 +33,7 @@ impl Contents {
     /// Reads and verifies a whole snapshot file.
     pub fn read(file: &Path) -> Result<Contents, Error> {
         let info = read_verified(file, &file.display().to_string())?;
-        let position = meta_of(&info)?;
+        let position = to_raft_meta(&info)?;
         let nodes = position.last_membership.membership().nodes();
         let mut members: Vec<String> = nodes.map(|(_, member)| member.name.clone()).collect();
         members.sort();

@@ -25,11 +25,11 @@ pub(crate) struct SnapshotDir {
     next_part: AtomicU64,
 }
 
-const WHOLE: &str = "snapshot";
+const COMPLETE_EXTENSION: &str = "snapshot";
 /// Marks a snapshot that is being written or received.
-const PART: &str = "part";
+const PART_EXTENSION: &str = "part";
 /// Marks a corrupt snapshot, which is kept for investigation.
-const BROKEN: &str = "bad";
+const CORRUPT_EXTENSION: &str = "bad";
 
 impl SnapshotDir {
     /// Opens the directory and finds the newest snapshot that is intact. Corrupt ones are set aside, and files that a
@@ -37,14 +37,14 @@ impl SnapshotDir {
     pub(crate) fn open(dir: &Path, keep: usize) -> Result<SnapshotDir, Error> {
         std::fs::create_dir_all(dir).map_err(Error::io("create", dir))?;
         let mut found = None;
-        let mut files = list(dir)?;
+        let mut files = list_sorted(dir)?;
         while let Some(path) = files.pop() {
-            if path.extension().is_some_and(|extension| extension == PART || extension == "new") {
+            if path.extension().is_some_and(|extension| extension == PART_EXTENSION || extension == "new") {
                 std::fs::remove_file(&path).map_err(Error::io("remove", &path))?;
-            } else if found.is_none() && path.extension().is_some_and(|extension| extension == WHOLE) {
-                match verify(&path, &format!("the snapshot {}", path.display())) {
+            } else if found.is_none() && path.extension().is_some_and(|extension| extension == COMPLETE_EXTENSION) {
+                match verify_snapshot(&path, &format!("the snapshot {}", path.display())) {
                     Ok(meta) => found = Some((meta, SnapshotFile { path })),
-                    Err(newer) if newer.is_newer() => return Err(newer),
+                    Err(newer) if newer.needs_newer_build() => return Err(newer),
                     Err(why) => set_aside(&path, &why)?,
                 }
             }
@@ -62,13 +62,13 @@ impl SnapshotDir {
         let newest = self.newest().and_then(|(_, file)| std::fs::metadata(&file.path).ok());
         let size = newest.map_or(0, |file| file.len());
         let wanted = size.saturating_add(size / 2).saturating_add(watermark / 2);
-        disk.free().is_some_and(|free| free >= wanted)
+        disk.free_bytes().is_some_and(|free| free >= wanted)
     }
 
     /// A name for a file that is about to be written.
-    pub(crate) fn new_part(&self) -> SnapshotFile {
+    pub(crate) fn new_part_file(&self) -> SnapshotFile {
         let number = self.next_part.fetch_add(1, Ordering::Relaxed);
-        SnapshotFile { path: self.dir.join(format!("{number}.{PART}")) }
+        SnapshotFile { path: self.dir.join(format!("{number}.{PART_EXTENSION}")) }
     }
 
     /// Gives a complete, synced file its final name. Removes the oldest snapshots if there are too many, and all
@@ -84,7 +84,7 @@ impl SnapshotDir {
         meta: &SnapshotMeta,
         applied: Option<u64>,
     ) -> Result<SnapshotFile, Error> {
-        let path = self.dir.join(format!("{}.{WHOLE}", meta.snapshot_id));
+        let path = self.dir.join(format!("{}.{COMPLETE_EXTENSION}", meta.snapshot_id));
         let _keeping = self.keeping.lock();
         std::fs::rename(&part.path, &path).map_err(Error::io("rename", &part.path))?;
         sync_parent(&path).map_err(Error::io("sync", &self.dir))?;
@@ -92,8 +92,9 @@ impl SnapshotDir {
         if self.newest().is_none_or(|(known, _)| known.last_log_id <= meta.last_log_id) {
             *self.newest.lock() = Some((meta.clone(), file.clone()));
         }
-        let (whole, broken) = (self.with_extension(WHOLE)?, self.with_extension(BROKEN)?);
-        let superseded = whole.iter().rev().skip(self.keep).filter(|old| index_of(old) <= applied);
+        let (whole, broken) =
+            (self.list_with_extension(COMPLETE_EXTENSION)?, self.list_with_extension(CORRUPT_EXTENSION)?);
+        let superseded = whole.iter().rev().skip(self.keep).filter(|old| parse_last_index(old) <= applied);
         let too_many = superseded.chain(broken.iter().rev().skip(1));
         for old in too_many.filter(|old| **old != file.path) {
             std::fs::remove_file(old).map_err(Error::io("remove", old))?;
@@ -104,21 +105,21 @@ impl SnapshotDir {
     /// The last index in the oldest snapshot, unless it is the only one. A replica that is being sent it needs the log
     /// from there on.
     pub(crate) fn oldest_index(&self) -> Option<u64> {
-        let whole = self.with_extension(WHOLE).ok().filter(|whole| whole.len() > 1)?;
-        index_of(whole.first()?)
+        let whole = self.list_with_extension(COMPLETE_EXTENSION).ok().filter(|whole| whole.len() > 1)?;
+        parse_last_index(whole.first()?)
     }
 
     /// The files with this extension, the oldest first.
-    fn with_extension(&self, wanted: &str) -> Result<Vec<PathBuf>, Error> {
-        let mut files = list(&self.dir)?;
+    fn list_with_extension(&self, wanted: &str) -> Result<Vec<PathBuf>, Error> {
+        let mut files = list_sorted(&self.dir)?;
         files.retain(|path| path.extension().is_some_and(|extension| extension == wanted));
         Ok(files)
     }
 }
 
 /// Verifies a whole snapshot file, and returns its metadata. `place` names the file in errors.
-pub(crate) fn verify(path: &Path, place: &str) -> Result<SnapshotMeta, Error> {
-    meta_of(&read_verified(path, place)?)
+pub(crate) fn verify_snapshot(path: &Path, place: &str) -> Result<SnapshotMeta, Error> {
+    to_raft_meta(&read_verified(path, place)?)
 }
 
 pub(super) fn read_verified(path: &Path, place: &str) -> Result<SnapshotInfo, Error> {
@@ -128,7 +129,7 @@ pub(super) fn read_verified(path: &Path, place: &str) -> Result<SnapshotInfo, Er
                 "{place} has format 0: run `holdfast migrate --data-dir DIR` on its replica's data"
             ));
         }
-        Error::store(place, error)
+        Error::from_store_error(place, error)
     })
 }
 
@@ -140,19 +141,19 @@ pub(super) fn read_verified(path: &Path, place: &str) -> Result<SnapshotInfo, Er
 pub(crate) fn set_aside_if_broken(file: &SnapshotFile) -> Result<(), Error> {
     match snapshot::verify(&file.path) {
         Ok(_) => Ok(()),
-        Err(why @ StoreError::Io { .. }) => Err(Error::store("a snapshot", why)),
-        Err(why) if why.is_newer() => Err(Error::store("a snapshot", why)),
+        Err(why @ StoreError::Io { .. }) => Err(Error::from_store_error("a snapshot", why)),
+        Err(why) if why.is_newer() => Err(Error::from_store_error("a snapshot", why)),
         Err(why) => set_aside(&file.path, &why),
     }
 }
 
 fn set_aside(path: &Path, why: &dyn std::fmt::Display) -> Result<(), Error> {
     tracing::error!(file = %path.display(), %why, "setting a corrupt snapshot aside");
-    std::fs::rename(path, path.with_added_extension(BROKEN)).map_err(Error::io("rename", path))
+    std::fs::rename(path, path.with_added_extension(CORRUPT_EXTENSION)).map_err(Error::io("rename", path))
 }
 
 /// Converts a snapshot's metadata to openraft's type. Snapshot IDs sort by last index.
-pub(crate) fn meta_of(info: &SnapshotInfo) -> Result<SnapshotMeta, Error> {
+pub(crate) fn to_raft_meta(info: &SnapshotInfo) -> Result<SnapshotMeta, Error> {
     let position = Position::decode(info.meta.position.as_deref())?;
     let last = position.applied;
     let (term, index) = last.map_or((0, 0), |id| (id.leader_id.term, id.index));
@@ -164,11 +165,11 @@ pub(crate) fn meta_of(info: &SnapshotInfo) -> Result<SnapshotMeta, Error> {
 }
 
 /// The last index in a snapshot, by the name of its file.
-fn index_of(path: &Path) -> Option<u64> {
+fn parse_last_index(path: &Path) -> Option<u64> {
     path.file_stem()?.to_str()?.split('-').next()?.parse().ok()
 }
 
-fn list(dir: &Path) -> Result<Vec<PathBuf>, Error> {
+fn list_sorted(dir: &Path) -> Result<Vec<PathBuf>, Error> {
     let items = std::fs::read_dir(dir).map_err(Error::io("list", dir))?;
     let mut files = Vec::new();
     for item in items {
@@ -190,7 +191,7 @@ mod tests {
         let root = tempfile::tempdir().expect("a directory");
         let snapshots = SnapshotDir::open(root.path(), 1).expect("it opens");
         let keep = |index: u64, applied| {
-            let part = snapshots.new_part();
+            let part = snapshots.new_part_file();
             std::fs::write(&part.path, b"").expect("it is written");
             let meta = SnapshotMeta {
                 last_log_id: Some(LogId::new(CommittedLeaderId::new(1, 1), index)),
@@ -198,8 +199,8 @@ mod tests {
                 ..SnapshotMeta::default()
             };
             snapshots.keep(&part, &meta, applied).expect("it is kept");
-            let files = snapshots.with_extension(WHOLE).expect("they are listed");
-            files.iter().filter_map(|file| index_of(file)).collect::<Vec<_>>()
+            let files = snapshots.list_with_extension(COMPLETE_EXTENSION).expect("they are listed");
+            files.iter().filter_map(|file| parse_last_index(file)).collect::<Vec<_>>()
         };
         assert_eq!(keep(10, Some(10)), [10]);
         assert_eq!(keep(43, Some(12)), [43]);

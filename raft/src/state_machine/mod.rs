@@ -73,7 +73,7 @@ impl StateMachine {
         StateMachine::new(Arc::new(opened.store), Arc::new(SnapshotDir::open(snapshots, 1)?))
     }
 
-    pub(crate) fn applied(&self) -> watch::Receiver<Applied> {
+    pub(crate) fn subscribe_applied(&self) -> watch::Receiver<Applied> {
         self.applier.lock().applied.subscribe()
     }
 
@@ -96,7 +96,7 @@ impl Applier {
         let id = entry.log_id;
         self.position.applied = Some(id);
         let reply = self.apply_payload(id, entry.payload)?;
-        self.checkpoints.applied(id.index, self.store.digest(), self.store.kind_digests());
+        self.checkpoints.record(id.index, self.store.digest(), self.store.kind_digests());
         Ok(reply)
     }
 
@@ -105,19 +105,19 @@ impl Applier {
             // Each leader begins its term with one.
             EntryPayload::Blank => {
                 self.telemetry.metrics.leader_changes.inc();
-                self.advance(id)
+                self.advance_position(id)
             }
             EntryPayload::Membership(membership) => {
                 tracing::info!(index = id.index, ?membership, "membership changed");
                 self.position.membership = StoredMembership::new(Some(id), membership);
-                let reply = self.advance(id)?;
+                let reply = self.advance_position(id)?;
                 // A replica that is removed while it is down notices that only if its store says that it was a member.
                 self.store.flush().map_err(|error| StorageIOError::apply(id, &error))?;
                 Ok(reply)
             }
             EntryPayload::Normal(proposal) if proposal.is_mark() => {
-                let reply = self.advance(id)?;
-                self.marks.applied(id.index, self.store.begin_snapshot());
+                let reply = self.advance_position(id)?;
+                self.marks.record(id.index, self.store.begin_snapshot());
                 Ok(reply)
             }
             EntryPayload::Normal(proposal) => self.apply_proposal(id, &proposal),
@@ -129,7 +129,7 @@ impl Applier {
     }
 
     /// Moves the position past an entry that changes no row.
-    fn advance(&self, id: LogId) -> Result<Reply, StorageError> {
+    fn advance_position(&self, id: LogId) -> Result<Reply, StorageError> {
         let position = self.encoded_position()?;
         self.store.advance(&position).map_err(|error| StorageIOError::apply(id, &error))?;
         Ok(Reply::default())
@@ -137,19 +137,19 @@ impl Applier {
 
     fn apply_proposal(&mut self, id: LogId, proposal: &Proposal) -> Result<Reply, StorageError> {
         let (index, term) = (id.index, id.leader_id.term);
-        self.telemetry.traced.record(index, "commit", None);
+        self.telemetry.traced.record_step(index, "commit", None);
         let began = Instant::now();
         let decoded = proposal.decode();
         let (proposed_at, commands) =
-            decoded.map_err(|error| StorageIOError::apply(id, &Error::entry(index, error)))?;
+            decoded.map_err(|error| StorageIOError::apply(id, &Error::undecodable_entry(index, error)))?;
         if let Some(found) = rules::beyond(term, &commands) {
-            return Err(StorageIOError::apply(id, &Error::entry_beyond(index, found)).into());
+            return Err(StorageIOError::apply(id, &Error::unsupported_entry_version(index, found)).into());
         }
         let entry = ledger::Entry { index, term, proposed_at, commands };
         let position = self.encoded_position()?;
         let applied = self.store.apply(&entry, &position).map_err(|error| StorageIOError::apply(id, &error))?;
-        self.telemetry.metrics.applied(&applied, began.elapsed());
-        self.telemetry.traced.record(index, "apply", Some(began));
+        self.telemetry.metrics.record_applied(&applied, began.elapsed());
+        self.telemetry.traced.record_step(index, "apply", Some(began));
         for change in &applied.changes {
             let (revision, cause, event) = (change.revision, &change.cause, &change.event);
             tracing::debug!(index = id.index, revision, ?cause, ?event, "changed");
@@ -160,7 +160,7 @@ impl Applier {
     }
 
     /// Notifies waiters of the ledger's progress.
-    fn announce(&self) {
+    fn publish_applied(&self) {
         let clock = self.store.read(|ledger| ledger.tables().clock());
         let time = (clock.time > 0).then(|| (clock.time, Instant::now()));
         let (revision, rules, stamped) = (clock.revision, clock.rules, self.stamped);
@@ -187,7 +187,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let working = tokio::task::spawn_blocking(move || {
             let mut applier = applier.lock();
             let replies = entries.into_iter().map(|entry| applier.apply_entry(entry)).collect::<Result<Vec<_>, _>>()?;
-            applier.announce();
+            applier.publish_applied();
             Ok(replies)
         });
         working.await.map_err(|panicked| StorageIOError::write_state_machine(&panicked))?
@@ -198,7 +198,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotFile>, StorageError> {
-        Ok(Box::new(self.snapshots.new_part()))
+        Ok(Box::new(self.snapshots.new_part_file()))
     }
 
     /// Replaces the ledger by a snapshot whose file is synced and has its final name already.
@@ -211,12 +211,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let (store, path, began) = (self.store.clone(), snapshot.path.clone(), Instant::now());
         let installed = tokio::task::spawn_blocking(move || store.install(&path)).await;
         let installed = installed.map_err(|error| failed(Error::Store(error.to_string())))?;
-        installed.map_err(|error| failed(Error::store("the leader's snapshot", error)))?;
+        installed.map_err(|error| failed(Error::from_store_error("the leader's snapshot", error)))?;
         let mut applier = self.applier.lock();
         applier.telemetry.metrics.snapshot_install.observe(began.elapsed().as_secs_f64());
         applier.position = Position::decode(self.store.position().as_deref()).map_err(failed)?;
         tracing::info!(index = applier.position.applied.map(|id| id.index), "installed a snapshot");
-        applier.announce();
+        applier.publish_applied();
         Ok(())
     }
 
@@ -236,10 +236,10 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let mut machine = StateMachine::open(&dir.path().join("ledger"), &dir.path().join("snapshots")).expect("opens");
         let entry = |index, payload| Entry { log_id: LogId::new(CommittedLeaderId::new(1, 1), index), payload };
-        let (applied, timed) = (machine.applied(), Proposal::encode(1_000, &[]).expect("encodes"));
+        let (applied, timed) = (machine.subscribe_applied(), Proposal::encode(1_000, &[]).expect("encodes"));
         machine.apply([entry(1, EntryPayload::Normal(timed))]).await.expect("applies");
         let stamped = applied.borrow().stamped.expect("it has a time");
-        let untimed = [entry(2, EntryPayload::Blank), entry(3, EntryPayload::Normal(Proposal::mark()))];
+        let untimed = [entry(2, EntryPayload::Blank), entry(3, EntryPayload::Normal(Proposal::comparison_mark()))];
         machine.apply(untimed).await.expect("applies");
         assert_eq!(applied.borrow().stamped, Some(stamped));
     }

@@ -11,12 +11,12 @@ use crate::storage::applied::Applied;
 
 /// The entries applied within this time are flushed as one batch. A replica that is killed meanwhile applies them again
 /// from its log.
-const GATHERING: Duration = Duration::from_millis(50);
+const FLUSH_DELAY: Duration = Duration::from_millis(50);
 
 /// Flushes after every change of `applied`. A failed write is fatal.
 pub(crate) async fn run(store: Arc<Store>, mut applied: watch::Receiver<Applied>, lifecycle: Lifecycle) {
     while applied.changed().await.is_ok() {
-        tokio::time::sleep(GATHERING).await;
+        tokio::time::sleep(FLUSH_DELAY).await;
         applied.mark_unchanged();
         let store = store.clone();
         let why = match tokio::task::spawn_blocking(move || store.flush()).await {
@@ -24,6 +24,6 @@ pub(crate) async fn run(store: Arc<Store>, mut applied: watch::Receiver<Applied>
             Ok(Err(error)) => error.to_string(),
             Err(panicked) => panicked.to_string(),
         };
-        return lifecycle.fail_to_write("the ledger store", &why);
+        return lifecycle.report_write_failure("the ledger store", &why);
     }
 }

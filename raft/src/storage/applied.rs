@@ -9,7 +9,7 @@ use holdfast_statemachine::{Millis, Revision};
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
-use crate::time::leader_clock::{trusted, wall_clock};
+use crate::time::leader_clock::{trusted_time, wall_clock_ms};
 use crate::types::{LogId, StoredMembership};
 
 /// The position in the log that the ledger's store keeps with each entry.
@@ -66,7 +66,7 @@ impl Applied {
         let ledger = self.time.map_or(0, |(time, since)| {
             time.saturating_add(u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX))
         });
-        trusted(wall_clock(), ledger)
+        trusted_time(wall_clock_ms(), ledger)
     }
 
     pub(crate) fn index(&self) -> Option<u64> {

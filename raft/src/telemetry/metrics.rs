@@ -70,12 +70,12 @@ pub struct Metrics {
 }
 
 /// From 0.25 ms to 8 s.
-fn short() -> Histogram {
+fn short_latency_histogram() -> Histogram {
     Histogram::new(exponential_buckets(0.000_25, 2.0, 16))
 }
 
 /// From 10 ms to 11 minutes.
-fn long() -> Histogram {
+fn long_latency_histogram() -> Histogram {
     Histogram::new(exponential_buckets(0.01, 4.0, 9))
 }
 
@@ -85,64 +85,64 @@ impl Default for Metrics {
             leader_changes: Counter::default(),
             proposals_pending: Gauge::default(),
             proposals_failed: Counter::default(),
-            proposal: short(),
+            proposal: short_latency_histogram(),
             commands_applied: Counter::default(),
             commands_refused: Counter::default(),
             read_indexes_failed: Counter::default(),
-            log_sync: short(),
-            apply: short(),
-            snapshot_take: long(),
-            snapshot_send: long(),
-            snapshot_install: long(),
+            log_sync: short_latency_histogram(),
+            apply: short_latency_histogram(),
+            snapshot_take: long_latency_histogram(),
+            snapshot_send: long_latency_histogram(),
+            snapshot_install: long_latency_histogram(),
             snapshots_failed: Counter::default(),
             ledger_broken: Gauge::default(),
             rows_disputed: Gauge::default(),
             comparisons_failed: Gauge::default(),
-            peer_round_trip: Family::new_with_constructor(short),
+            peer_round_trip: Family::new_with_constructor(short_latency_histogram),
             moves: Family::default(),
         };
         for why in MOVE_REASONS {
-            metrics.moved(why, 0);
+            metrics.count_moves(why, 0);
         }
         metrics
     }
 }
 
 impl Metrics {
-    pub(crate) fn applied(&self, applied: &Applied, took: Duration) {
+    pub(crate) fn record_applied(&self, applied: &Applied, took: Duration) {
         self.apply.observe(took.as_secs_f64());
         self.commands_applied.inc_by(applied.outcomes.len() as u64);
         self.commands_refused.inc_by(applied.outcomes.iter().filter(|outcome| outcome.is_err()).count() as u64);
         for change in &applied.changes {
             if let Event::Placed { why, .. } | Event::Unplaced { why, .. } = change.event {
-                self.moved(why, 1);
+                self.count_moves(why, 1);
             }
         }
     }
 
-    fn moved(&self, why: MoveReason, addresses: u64) {
+    fn count_moves(&self, why: MoveReason, addresses: u64) {
         self.moves.get_or_create(&[("reason", format!("{why:?}"))]).inc_by(addresses);
     }
 
-    pub(crate) fn round_trip(&self, member: &str) -> Histogram {
+    pub(crate) fn round_trip_histogram(&self, member: &str) -> Histogram {
         self.peer_round_trip.get_or_create_owned(&[("member", member.to_owned())])
     }
 
     /// Counts a proposal as pending.
-    pub(crate) fn proposing(&self) -> Pending<'_> {
+    pub(crate) fn track_proposal(&self) -> PendingProposal<'_> {
         self.proposals_pending.inc();
-        Pending { metrics: self, since: Instant::now() }
+        PendingProposal { metrics: self, since: Instant::now() }
     }
 }
 
 /// Counts a proposal as pending until it finishes or its caller is cancelled.
-pub(crate) struct Pending<'a> {
+pub(crate) struct PendingProposal<'a> {
     metrics: &'a Metrics,
     since: Instant,
 }
 
-impl Pending<'_> {
-    pub(crate) fn end<T, E>(self, result: Result<T, E>) -> Result<T, E> {
+impl PendingProposal<'_> {
+    pub(crate) fn record_result<T, E>(self, result: Result<T, E>) -> Result<T, E> {
         if result.is_ok() {
             self.metrics.proposal.observe(self.since.elapsed().as_secs_f64());
         } else {
@@ -152,7 +152,7 @@ impl Pending<'_> {
     }
 }
 
-impl Drop for Pending<'_> {
+impl Drop for PendingProposal<'_> {
     fn drop(&mut self) {
         self.metrics.proposals_pending.dec();
     }

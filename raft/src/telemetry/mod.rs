@@ -10,7 +10,7 @@ mod traces;
 
 pub use metrics::Metrics;
 pub use traces::Traces;
-pub(crate) use traces::{TracedEntries, in_current_trace};
+pub(crate) use traces::{TracedEntries, new_traced_request};
 
 /// The metrics and traces that a replica's components share.
 #[derive(Debug, Default)]

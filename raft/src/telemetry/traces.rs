@@ -28,7 +28,7 @@ impl Traces {
         })
     }
 
-    pub(crate) fn of_all<'a>(all: impl Iterator<Item = &'a Traces>) -> Traces {
+    pub(crate) fn merge<'a>(all: impl Iterator<Item = &'a Traces>) -> Traces {
         Traces(all.flat_map(|traces| &traces.0).cloned().collect())
     }
 
@@ -49,7 +49,7 @@ pub(crate) struct TracedEntries(Mutex<BTreeMap<u64, (Traces, Instant)>>);
 
 impl TracedEntries {
     /// An appended entry may replace one that was never committed.
-    pub(crate) fn appended(&self, index: u64, traces: &Traces) {
+    pub(crate) fn record_append(&self, index: u64, traces: &Traces) {
         let mut entries = self.0.lock();
         if traces.0.is_empty() {
             entries.remove(&index);
@@ -67,7 +67,7 @@ impl TracedEntries {
     }
 
     /// Adds a step that has just ended to the traces of an entry. Without `began`, it began with the append.
-    pub(crate) fn record(&self, index: u64, step: &'static str, began: Option<Instant>) {
+    pub(crate) fn record_step(&self, index: u64, step: &'static str, began: Option<Instant>) {
         if let Some((traces, appended)) = self.get(index) {
             let attribute = KeyValue::new("holdfast.index", index.cast_signed());
             traces.record(step, began.unwrap_or(appended).elapsed(), &attribute);
@@ -76,7 +76,7 @@ impl TracedEntries {
 }
 
 /// A request to another replica, which continues the trace of this task if there is one.
-pub(crate) fn in_current_trace<T>(message: T) -> Request<T> {
+pub(crate) fn new_traced_request<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
     if Context::map_current(Context::has_active_span) {
         let mut headers = HashMap::<String, String>::new();

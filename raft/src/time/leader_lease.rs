@@ -16,11 +16,11 @@ use crate::types::{Membership, NodeId};
 #[derive(Debug, Default)]
 pub(crate) struct LeaderLease {
     /// The newest append that each replica acknowledged: its term, and when it was sent.
-    newest: Mutex<BTreeMap<NodeId, (u64, Instant)>>,
+    last_acks: Mutex<BTreeMap<NodeId, (u64, Instant)>>,
     /// Each replica's process clock in its last response; see `LeaderContact::clock`.
     clocks: Mutex<BTreeMap<NodeId, u64>>,
     /// The term in which appends are paused, and the end of the pause.
-    silent: Mutex<Option<(u64, Instant)>>,
+    paused_until: Mutex<Option<(u64, Instant)>>,
     /// The newest term whose lease this replica has given up. The first term is 1.
     given_up: AtomicU64,
 }
@@ -36,43 +36,43 @@ impl LeaderLease {
     ///
     /// A leader without a quorum may still reach some replicas, which then vote for no other. If another quorum needs
     /// them, no leader can be elected for as long as that lasts.
-    pub(crate) fn fall_silent(&self, term: u64, until: Instant) {
-        *self.silent.lock() = Some((term, until));
+    pub(crate) fn pause_appends(&self, term: u64, until: Instant) {
+        *self.paused_until.lock() = Some((term, until));
     }
 
     /// The pause applies to one term. If this replica is elected again, it leads a newer term and sends appends.
-    pub(crate) fn is_silent(&self, term: u64, now: Instant) -> bool {
-        let silent = self.silent.lock();
+    pub(crate) fn are_appends_paused(&self, term: u64, now: Instant) -> bool {
+        let silent = self.paused_until.lock();
         silent.is_some_and(|(of_term, until)| of_term == term && now < until)
     }
 
     /// Whether any replica has acknowledged an append of this term that was sent at or after `since`.
-    pub(crate) fn is_heard(&self, term: u64, since: Instant) -> bool {
-        let newest = self.newest.lock();
+    pub(crate) fn has_ack_since(&self, term: u64, since: Instant) -> bool {
+        let newest = self.last_acks.lock();
         newest.values().any(|(of_term, sent)| *of_term == term && *sent >= since)
     }
 
     /// Records that a follower acknowledged an append of this term that was sent at `sent`.
-    pub(crate) fn answered(&self, node: NodeId, term: u64, sent: Instant) {
-        let mut newest = self.newest.lock();
+    pub(crate) fn record_ack(&self, node: NodeId, term: u64, sent: Instant) {
+        let mut newest = self.last_acks.lock();
         let known = newest.entry(node).or_insert((term, sent));
         *known = (*known).max((term, sent));
     }
 
-    pub(crate) fn set_clock(&self, node: NodeId, clock: u64) {
+    pub(crate) fn set_peer_clock(&self, node: NodeId, clock: u64) {
         self.clocks.lock().insert(node, clock);
     }
 
     /// A replica's process clock in its last response; `None` if it has never responded.
-    pub(crate) fn clock(&self, node: NodeId) -> Option<u64> {
+    pub(crate) fn peer_clock(&self, node: NodeId) -> Option<u64> {
         self.clocks.lock().get(&node).copied()
     }
 
     /// When the lease for a term was last renewed: the send time of the newest append that a quorum has acknowledged.
     /// This replica, `me`, counts towards the quorum. Joint consensus needs a quorum of both sets. `None` if no quorum
     /// has acknowledged one yet.
-    pub(crate) fn renewed(&self, me: NodeId, term: u64, membership: &Membership, now: Instant) -> Option<Instant> {
-        let newest = self.newest.lock();
+    pub(crate) fn renewed_at(&self, me: NodeId, term: u64, membership: &Membership, now: Instant) -> Option<Instant> {
+        let newest = self.last_acks.lock();
         let counts = term > self.given_up.load(Ordering::Acquire);
         let answered = |voter: &NodeId| {
             let sent = newest.get(voter).filter(|(of_term, _)| counts && *of_term == term).map(|(_, sent)| *sent);
@@ -105,32 +105,32 @@ mod tests {
     fn the_newest_append_that_a_quorum_acknowledged_renews_the_lease() {
         let (lease, begin) = (LeaderLease::default(), Instant::now());
         let at = |seconds| begin + Duration::from_secs(seconds);
-        let renewed = |configs: &[&[NodeId]], term, now| lease.renewed(1, term, &membership(configs), at(now));
+        let renewed = |configs: &[&[NodeId]], term, now| lease.renewed_at(1, term, &membership(configs), at(now));
         assert_eq!(renewed(&[&[1]], 7, 9), Some(at(9)), "a single voter is a quorum by itself");
         assert_eq!(renewed(&[&[1, 2, 3]], 7, 9), None);
-        lease.answered(2, 7, at(3));
+        lease.record_ack(2, 7, at(3));
         assert_eq!(renewed(&[&[1, 2, 3]], 7, 9), Some(at(3)));
-        lease.answered(3, 7, at(5));
-        lease.answered(2, 7, at(2));
+        lease.record_ack(3, 7, at(5));
+        lease.record_ack(2, 7, at(2));
         assert_eq!(renewed(&[&[1, 2, 3]], 7, 9), Some(at(5)), "a late answer takes nothing back");
         assert_eq!(renewed(&[&[1, 2, 3, 4, 5]], 7, 9), Some(at(3)));
         assert_eq!(renewed(&[&[1, 2, 3], &[1, 4, 5]], 7, 9), None, "both sets need a quorum");
-        lease.answered(4, 7, at(4));
+        lease.record_ack(4, 7, at(4));
         assert_eq!(renewed(&[&[1, 2, 3], &[1, 4, 5]], 7, 9), Some(at(4)));
         assert_eq!(renewed(&[&[1, 2, 3]], 8, 9), None, "answers in another term do not count");
         lease.give_up(7);
-        lease.answered(2, 7, at(8));
+        lease.record_ack(2, 7, at(8));
         assert_eq!(renewed(&[&[1, 2, 3]], 7, 9), None, "a lease that was given up does not come back");
-        lease.answered(2, 8, at(8));
+        lease.record_ack(2, 8, at(8));
         assert_eq!(renewed(&[&[1, 2, 3]], 8, 9), Some(at(8)));
     }
 
     #[test]
     fn paused_appends_resume_in_the_next_term() {
         let (lease, now) = (LeaderLease::default(), Instant::now());
-        lease.fall_silent(7, now + Duration::from_secs(5));
-        assert!(lease.is_silent(7, now));
-        assert!(!lease.is_silent(8, now));
-        assert!(!lease.is_silent(7, now + Duration::from_secs(5)));
+        lease.pause_appends(7, now + Duration::from_secs(5));
+        assert!(lease.are_appends_paused(7, now));
+        assert!(!lease.are_appends_paused(8, now));
+        assert!(!lease.are_appends_paused(7, now + Duration::from_secs(5)));
     }
 }

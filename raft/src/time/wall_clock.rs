@@ -8,7 +8,7 @@ use std::time::Instant;
 use holdfast_statemachine::{Millis, TIME_STEP_MAX};
 
 use super::deadline::millis;
-use super::leader_clock::{BELIEVED_LEAD, wall_clock};
+use super::leader_clock::{TRUSTED_CLOCK_LEAD_MAX, wall_clock_ms};
 
 /// A replica's wall clock, with its reading at startup.
 #[derive(Clone, Copy, Debug)]
@@ -19,16 +19,16 @@ pub(crate) struct WallClock {
 
 impl WallClock {
     pub(crate) fn start() -> WallClock {
-        WallClock { started: Instant::now(), at_start: wall_clock() }
+        WallClock { started: Instant::now(), at_start: wall_clock_ms() }
     }
 
     /// The time, unless the clock has been stepped forward since startup by more than a leader would trust.
-    pub(crate) fn steady(self) -> Option<Millis> {
+    pub(crate) fn now_if_steady(self) -> Option<Millis> {
         let expected = self.at_start.saturating_add(millis(self.started.elapsed()));
-        Some(wall_clock()).filter(|now| now.saturating_sub(expected) <= BELIEVED_LEAD)
+        Some(wall_clock_ms()).filter(|now| now.saturating_sub(expected) <= TRUSTED_CLOCK_LEAD_MAX)
     }
 }
 
-pub(crate) fn agree(one: Millis, other: Millis) -> bool {
+pub(crate) fn clocks_agree(one: Millis, other: Millis) -> bool {
     one.abs_diff(other) <= TIME_STEP_MAX
 }

@@ -13,8 +13,8 @@ use super::location::Location;
 use super::progress::Progress;
 
 /// The interval between two syncs. With log archiving, a disaster loses about this much of the log.
-const ROUND: Duration = Duration::from_secs(1);
-const RETRY: Duration = Duration::from_secs(5);
+const SYNC_INTERVAL: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// A requested snapshot that has not appeared after this long is requested again.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(30);
 
@@ -37,93 +37,95 @@ pub struct Archiver {
     options: Options,
     progress: Arc<Progress>,
     /// When the pending snapshot was requested.
-    asked: Option<Instant>,
+    snapshot_requested_at: Option<Instant>,
 }
 
 impl Archiver {
     /// Starts archiving, until the process exits.
     pub fn spawn(node: Node, options: Options) -> Arc<Progress> {
         let progress = Arc::new(Progress::default());
-        tokio::spawn(Archiver { node, options, progress: progress.clone(), asked: None }.run());
+        tokio::spawn(Archiver { node, options, progress: progress.clone(), snapshot_requested_at: None }.run());
         progress
     }
 
     async fn run(mut self) {
         let mut leads = self.node.leadership();
         while leads.wait_for(Option::is_some).await.is_ok() {
-            let pause = if let Err(error) = self.during_term().await {
+            let pause = if let Err(error) = self.sync_during_term().await {
                 warn!(%error, "the archive is behind; retrying");
-                self.progress.failed();
-                RETRY
+                self.progress.record_failure();
+                RETRY_INTERVAL
             } else {
-                ROUND
+                SYNC_INTERVAL
             };
             sleep(pause).await;
         }
     }
 
     /// Lists the archive first, because other leaders have written to it.
-    async fn during_term(&mut self) -> Result<(), ArchiveError> {
+    async fn sync_during_term(&mut self) -> Result<(), ArchiveError> {
         let (Some(term), Some(group)) = (self.node.leads_now(), self.node.cluster()) else { return Ok(()) };
         let mut folder = Folder::open(&self.options.location, &group.to_string()).await?;
         while self.node.leads_now() == Some(term) {
-            self.round(&mut folder).await?;
-            sleep(ROUND).await;
+            self.sync_once(&mut folder).await?;
+            sleep(SYNC_INTERVAL).await;
         }
         Ok(())
     }
 
-    async fn round(&mut self, folder: &mut Folder) -> Result<(), ArchiveError> {
+    async fn sync_once(&mut self, folder: &mut Folder) -> Result<(), ArchiveError> {
         let status = self.node.status().await;
         let applied = status.applied.unwrap_or(0);
         let newest = folder.snapshots.last_key_value().map(|(index, at)| (*index, *at));
         let is_up_to_date = match newest {
             Some((index, at)) => {
                 let is_fresh = index >= applied || at.elapsed().unwrap_or_default() < self.options.period;
-                (!self.options.log || self.put_log(folder, index, applied).await?) && is_fresh
+                (!self.options.log || self.archive_log(folder, index, applied).await?) && is_fresh
             }
             None => false,
         };
-        if !is_up_to_date && self.asked.is_none_or(|at| at.elapsed() >= SNAPSHOT_RETRY) {
-            self.asked = Some(Instant::now());
+        if !is_up_to_date && self.snapshot_requested_at.is_none_or(|at| at.elapsed() >= SNAPSHOT_RETRY) {
+            self.snapshot_requested_at = Some(Instant::now());
             if self.node.has_room_for_snapshot() {
                 // This fails only if the replica stops.
                 drop(self.node.take_snapshot().await);
             } else {
                 warn!("the archive is behind: not enough disk space for a snapshot on this replica");
-                self.progress.failed();
+                self.progress.record_failure();
             }
         }
         if status.snapshot > newest.map(|(index, _)| index) {
-            self.put_snapshot(folder, newest.map(|(index, _)| index)).await?;
+            self.archive_snapshot(folder, newest.map(|(index, _)| index)).await?;
         }
         if is_up_to_date {
-            self.progress.succeeded();
+            self.progress.record_success();
         }
         folder.prune(self.options.keep).await
     }
 
     /// Archives the log after a snapshot. Returns `false` if this replica has purged entries that the archive lacks.
-    async fn put_log(&self, folder: &mut Folder, snapshot: u64, last: u64) -> Result<bool, ArchiveError> {
-        while folder.reach(snapshot) < last {
-            let Some(segment) = self.node.log_segment(folder.reach(snapshot) + 1).await? else { return Ok(false) };
+    async fn archive_log(&self, folder: &mut Folder, snapshot: u64, last: u64) -> Result<bool, ArchiveError> {
+        while folder.last_contiguous_index(snapshot) < last {
+            let Some(segment) = self.node.log_segment(folder.last_contiguous_index(snapshot) + 1).await? else {
+                return Ok(false);
+            };
             folder.put_segment(segment).await?;
         }
         Ok(true)
     }
 
     /// Verifies and archives this replica's newest snapshot. `before` is the index of the archive's newest one.
-    async fn put_snapshot(&mut self, folder: &mut Folder, before: Option<u64>) -> Result<(), ArchiveError> {
+    async fn archive_snapshot(&mut self, folder: &mut Folder, before: Option<u64>) -> Result<(), ArchiveError> {
         let Some(file) = self.node.snapshot_file() else { return Ok(()) };
         let path = file.clone();
         let contents = tokio::task::spawn_blocking(move || Contents::read(&path)).await;
         let Contents { index, bytes, .. } = contents.map_err(std::io::Error::other)??;
         // The archived log must have no gap between the two snapshots.
         if let Some(before) = before.filter(|_| self.options.log) {
-            self.put_log(folder, before, index).await?;
+            self.archive_log(folder, before, index).await?;
         }
         folder.put_snapshot(index, &file).await?;
-        self.asked = None;
+        self.snapshot_requested_at = None;
         info!(index, bytes, "archived a snapshot");
         Ok(())
     }

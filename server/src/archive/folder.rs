@@ -19,7 +19,7 @@ use super::error::ArchiveError;
 use super::location::Location;
 
 /// The number of snapshot parts that are uploaded concurrently. Each takes 10 MiB of memory.
-const PARTS_AT_ONCE: usize = 2;
+const UPLOAD_CONCURRENCY: usize = 2;
 
 /// The archived objects of one Raft cluster: those that were listed, and those written since.
 pub struct Folder {
@@ -50,7 +50,7 @@ impl Folder {
     }
 
     /// The last index of the archived log that follows `from` without a gap.
-    pub(super) fn reach(&self, from: u64) -> u64 {
+    pub(super) fn last_contiguous_index(&self, from: u64) -> u64 {
         self.segments.iter().fold(from, |end, (first, last)| if *first <= end + 1 { end.max(*last) } else { end })
     }
 
@@ -73,7 +73,7 @@ impl Folder {
     pub(super) async fn put_snapshot(&mut self, index: u64, from: &Path) -> Result<(), ArchiveError> {
         let mut file = tokio::fs::File::open(from).await?;
         let object = BufWriter::new(self.store.clone(), self.snapshot_path(index));
-        let mut object = object.with_max_concurrency(PARTS_AT_ONCE);
+        let mut object = object.with_max_concurrency(UPLOAD_CONCURRENCY);
         tokio::io::copy(&mut file, &mut object).await?;
         object.shutdown().await?;
         self.snapshots.insert(index, SystemTime::now());

@@ -18,8 +18,8 @@ use crate::path;
 const RETRIES: usize = 3;
 /// How long a request may take with its body and its retries. The client's default of 30 s is too short for a large
 /// snapshot, and its variables cannot turn the limit off.
-const TRANSFER: Duration = Duration::from_hours(24);
-const SILENCE: Duration = Duration::from_secs(30);
+const TRANSFER_TIMEOUT: Duration = Duration::from_hours(24);
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The location of an archive.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,7 +70,8 @@ impl Location {
             Location::Bucket(bucket, prefix) => {
                 // reqwest 0.13 panics if the process has no provider. An error means that it has one.
                 drop(rustls::crypto::ring::default_provider().install_default());
-                let retry = RetryConfig { max_retries: RETRIES, retry_timeout: TRANSFER, ..RetryConfig::default() };
+                let retry =
+                    RetryConfig { max_retries: RETRIES, retry_timeout: TRANSFER_TIMEOUT, ..RetryConfig::default() };
                 let builder = with_timeouts(AmazonS3Builder::from_env());
                 let store = builder.with_bucket_name(bucket).with_retry(retry).build()?;
                 Ok(Arc::new(PrefixStore::new(store, prefix.as_str())))
@@ -81,7 +82,7 @@ impl Location {
 
 /// Sets a short read timeout and a long total one, unless `AWS_READ_TIMEOUT` and `AWS_TIMEOUT` are set.
 fn with_timeouts(mut builder: AmazonS3Builder) -> AmazonS3Builder {
-    for (key, limit) in [(ClientConfigKey::Timeout, TRANSFER), (ClientConfigKey::ReadTimeout, SILENCE)] {
+    for (key, limit) in [(ClientConfigKey::Timeout, TRANSFER_TIMEOUT), (ClientConfigKey::ReadTimeout, READ_TIMEOUT)] {
         let key = AmazonS3ConfigKey::Client(key);
         if builder.get_config_value(&key) == AmazonS3Builder::new().get_config_value(&key) {
             builder = builder.with_config(key, format!("{}s", limit.as_secs()));

@@ -23,11 +23,11 @@ impl Progress {
         self.failures.load(Ordering::Relaxed)
     }
 
-    pub(super) fn succeeded(&self) {
+    pub(super) fn record_success(&self) {
         *self.last_success.lock() = Some(SystemTime::now());
     }
 
-    pub(super) fn failed(&self) {
+    pub(super) fn record_failure(&self) {
         self.failures.fetch_add(1, Ordering::Relaxed);
     }
 }

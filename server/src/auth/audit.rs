@@ -19,11 +19,11 @@ impl Audit {
     }
 
     /// Writes the lines with the result for each object. `index` is the log entry by which the call had taken effect.
-    pub fn end<'a>(mut self, results: impl IntoIterator<Item = &'a str>, index: Option<u64>) {
-        self.write(results, index);
+    pub fn finish<'a>(mut self, results: impl IntoIterator<Item = &'a str>, index: Option<u64>) {
+        self.write_lines(results, index);
     }
 
-    fn write<'a>(&mut self, results: impl IntoIterator<Item = &'a str>, index: Option<u64>) {
+    fn write_lines<'a>(&mut self, results: impl IntoIterator<Item = &'a str>, index: Option<u64>) {
         let Caller { user, role, address, .. } = &self.caller;
         let (user, from) = (user.as_deref().unwrap_or("unknown"), address.map(tracing::field::display));
         for (on, result) in self.objects.drain(..).zip(results) {
@@ -34,6 +34,6 @@ impl Audit {
 
 impl Drop for Audit {
     fn drop(&mut self) {
-        self.write(std::iter::repeat("unknown"), None);
+        self.write_lines(std::iter::repeat("unknown"), None);
     }
 }

@@ -67,12 +67,12 @@ impl Bindings {
             (Role::Viewer, &self.viewer),
             (Role::Node, &self.node),
         ];
-        roles.into_iter().find(|(_, subjects)| subjects.have(identity)).map(|(role, _)| role)
+        roles.into_iter().find(|(_, subjects)| subjects.contains(identity)).map(|(role, _)| role)
     }
 }
 
 impl Subjects {
-    fn have(&self, identity: &Identity) -> bool {
+    fn contains(&self, identity: &Identity) -> bool {
         self.users.contains(&identity.user) || self.groups.iter().any(|group| identity.is_in(group))
     }
 }
@@ -81,7 +81,7 @@ impl Subjects {
 mod tests {
     use super::*;
 
-    fn who(user: &str, groups: &[&str]) -> Identity {
+    fn identity_of(user: &str, groups: &[&str]) -> Identity {
         Identity { user: user.to_owned(), groups: groups.iter().map(|group| (*group).to_owned()).collect() }
     }
 
@@ -94,13 +94,13 @@ mod tests {
     #[test]
     fn a_user_gets_the_highest_bound_role() {
         let bindings = Bindings::default();
-        assert_eq!(bindings.role(&who("x", &["holdfast:viewers", "holdfast:admins"])), Some(Role::Admin));
-        assert_eq!(bindings.role(&who("x", &["others"])), None);
+        assert_eq!(bindings.role(&identity_of("x", &["holdfast:viewers", "holdfast:admins"])), Some(Role::Admin));
+        assert_eq!(bindings.role(&identity_of("x", &["others"])), None);
         assert_eq!(bindings.role(&Identity::default()), None);
         let bindings = read("operator: {users: [alice]}\nviewer: {groups: [staff]}\n").expect("is right");
-        assert_eq!(bindings.role(&who("alice", &["staff"])), Some(Role::Operator));
-        assert_eq!(bindings.role(&who("bob", &["staff"])), Some(Role::Viewer));
-        assert_eq!(bindings.role(&who("x", &["holdfast:admins"])), None, "the file alone counts");
+        assert_eq!(bindings.role(&identity_of("alice", &["staff"])), Some(Role::Operator));
+        assert_eq!(bindings.role(&identity_of("bob", &["staff"])), Some(Role::Viewer));
+        assert_eq!(bindings.role(&identity_of("x", &["holdfast:admins"])), None, "the file alone counts");
     }
 
     #[test]

@@ -63,7 +63,7 @@ impl Caller {
     }
 
     /// Rejects a caller with the role `node` that accesses another Node, or all Nodes (`None`).
-    pub fn may_ask_about(&self, node: Option<&str>) -> Result<(), Status> {
+    pub fn check_node_access(&self, node: Option<&str>) -> Result<(), Status> {
         if self.role > Role::Node || (node.is_some() && node == self.node.as_deref()) {
             return Ok(());
         }
@@ -74,5 +74,11 @@ impl Caller {
                 format!("{user} has the role {}, but neither its token nor its certificate names a Node", self.role)
             }
         }))
+    }
+
+    #[doc(hidden)]
+    #[deprecated = "use `check_node_access`"]
+    pub fn may_ask_about(&self, node: Option<&str>) -> Result<(), Status> {
+        self.check_node_access(node)
     }
 }

@@ -21,5 +21,5 @@ pub use role::Role;
 
 pub(crate) use audit::Audit;
 pub(crate) use caller::Connected;
-pub(crate) use guard::guard;
-pub(crate) use guard::unguarded;
+pub(crate) use guard::allow_request;
+pub(crate) use guard::authorize_request;

@@ -204,7 +204,7 @@ pub struct Flags {
 
 impl Flags {
     /// Fills the unset options from the configuration file.
-    pub(super) fn over(self, file: Flags) -> Flags {
+    pub(super) fn merge_with_file(self, file: Flags) -> Flags {
         macro_rules! first {
             ($($field:ident)*) => { Flags { config: self.config, $($field: self.$field.or(file.$field)),* } };
         }

@@ -24,10 +24,10 @@ use crate::security::SecurityConfig;
 use crate::wire::{self, Wire};
 use crate::{archive, logging, path};
 
-const LISTEN: &str = "127.0.0.1:7601";
+const DEFAULT_LISTEN: &str = "127.0.0.1:7601";
 /// The minimum of `--entry-bytes` and `--waiting-bytes`. Few commands fit into less, so a smaller value lacks its unit.
-const COMMAND_BYTES: u64 = 1 << 10;
-const REPLICAS: &str = "holdfast:replicas";
+const COMMAND_BYTES_MIN: u64 = 1 << 10;
+const DEFAULT_REPLICA_ORGANIZATION: &str = "holdfast:replicas";
 
 /// Initial ledger settings, applied when the Raft cluster is bootstrapped.
 #[derive(Clone, Copy, Debug, Default)]
@@ -74,7 +74,7 @@ impl Config {
             Some(path) => read_file(path)?,
             None => Flags::default(),
         };
-        flags.over(file).check()
+        flags.merge_with_file(file).into_config()
     }
 }
 
@@ -84,35 +84,37 @@ fn read_file(path: &Path) -> Result<Flags, Error> {
     toml::from_str(&text).map_err(|error| Error::Config(format!("config: {}: {error}", path.display())))
 }
 
-fn refuse(key: &str, value: impl Display, allowed: &str) -> Error {
-    Error::Config(format!("{key}: {value} is not allowed: {allowed} ({})", places(key)))
+fn invalid_option(key: &str, value: impl Display, allowed: &str) -> Error {
+    Error::Config(format!("{key}: {value} is not allowed: {allowed} ({})", option_spellings(key)))
 }
 
-fn missing(key: &str, why: &str) -> Error {
-    Error::Config(format!("{key}: missing: {why} ({})", places(key)))
+fn missing_option(key: &str, why: &str) -> Error {
+    Error::Config(format!("{key}: missing: {why} ({})", option_spellings(key)))
 }
 
 /// Lists the flag, the variable and the file key of an option, for error messages.
-fn places(key: &str) -> String {
+fn option_spellings(key: &str) -> String {
     format!("--{key}, HOLDFAST_{}, or {key} in the config file", key.replace('-', "_").to_uppercase())
 }
 
-fn required<T>(key: &str, value: Option<T>) -> Result<T, Error> {
-    value.ok_or_else(|| missing(key, "it is required"))
+fn require_option<T>(key: &str, value: Option<T>) -> Result<T, Error> {
+    value.ok_or_else(|| missing_option(key, "it is required"))
 }
 
 /// Parses an option's value. The parser's error says what is allowed.
-fn parsed<T, E: Display>(key: &str, text: &str, parse: impl FnOnce(&str) -> Result<T, E>) -> Result<T, Error> {
-    parse(text).map_err(|allowed| refuse(key, format!("{text:?}"), &allowed.to_string()))
+fn parse_option<T, E: Display>(key: &str, text: &str, parse: impl FnOnce(&str) -> Result<T, E>) -> Result<T, Error> {
+    parse(text).map_err(|allowed| invalid_option(key, format!("{text:?}"), &allowed.to_string()))
 }
 
-fn span(key: &str, text: Option<&str>, default: Duration) -> Result<Duration, Error> {
+fn parse_duration(key: &str, text: Option<&str>, default: Duration) -> Result<Duration, Error> {
     let parse = |text: &str| duration::parse(text).map(Duration::from_millis).ok_or(duration::ALLOWED);
-    text.map_or(Ok(default), |text| parsed(key, text, parse))
+    text.map_or(Ok(default), |text| parse_option(key, text, parse))
 }
 
-fn period(key: &str, text: Option<&str>, default: Duration) -> Result<Duration, Error> {
-    Some(span(key, text, default)?).filter(|it| !it.is_zero()).ok_or_else(|| refuse(key, "0s", "at least 1ms"))
+fn parse_positive_duration(key: &str, text: Option<&str>, default: Duration) -> Result<Duration, Error> {
+    Some(parse_duration(key, text, default)?)
+        .filter(|it| !it.is_zero())
+        .ok_or_else(|| invalid_option(key, "0s", "at least 1ms"))
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -124,7 +126,7 @@ enum BadCollector {
 }
 
 /// The address of an OTLP collector, which is often written as a URL.
-fn collector(text: &str) -> Result<String, BadCollector> {
+fn parse_otlp_endpoint(text: &str) -> Result<String, BadCollector> {
     match text.parse::<EndpointUrl>()? {
         url if url.needs_tls => Err(BadCollector::Tls),
         url => Ok(url.address.to_string()),
@@ -132,44 +134,51 @@ fn collector(text: &str) -> Result<String, BadCollector> {
 }
 
 impl Flags {
-    fn check(self) -> Result<Config, Error> {
-        let name = required("name", self.name.as_deref())?;
-        let name = parsed("name", name, member_name)?;
-        let data_dir = required("data-dir", self.data_dir.clone())?;
+    fn into_config(self) -> Result<Config, Error> {
+        let name = require_option("name", self.name.as_deref())?;
+        let name = parse_option("name", name, member_name)?;
+        let data_dir = require_option("data-dir", self.data_dir.clone())?;
         self.check_paths()?;
         self.check_minimums()?;
-        let listen: HostPort = parsed("listen", self.listen.as_deref().unwrap_or(LISTEN), str::parse)?;
+        let listen: HostPort = parse_option("listen", self.listen.as_deref().unwrap_or(DEFAULT_LISTEN), str::parse)?;
         let advertise = match &self.advertise {
-            Some(advertise) => parsed("advertise", advertise, HostPort::dialable)?,
+            Some(advertise) => parse_option("advertise", advertise, HostPort::dialable)?,
             None if listen.is_dialable() => listen.clone(),
-            None => return Err(missing("advertise", &format!("other replicas cannot connect to --listen {listen}"))),
+            None => {
+                return Err(missing_option("advertise", &format!("other replicas cannot connect to --listen {listen}")));
+            }
         };
         if let Some(capacity) = self.default_capacity
             && capacity > 255
         {
-            return Err(refuse("default-capacity", capacity, "0 to 255"));
+            return Err(invalid_option("default-capacity", capacity, "0 to 255"));
         }
         let mut node = NodeConfig::new(name, data_dir, advertise.as_str());
-        node.initial_members = self.members()?;
-        node.connect = Connect::resolving(self.hosts()?);
+        node.initial_members = self.parse_initial_members()?;
+        node.connect = Connect::resolving(self.parse_static_hosts()?);
         let must_persist = self.require_persistent_storage.unwrap_or(false);
         node.ephemeral_storage = if must_persist { EphemeralStorage::Refuse } else { EphemeralStorage::Warn };
-        node.rollback_window = span("rollback-window", self.rollback_window.as_deref(), node.rollback_window)?;
+        node.rollback_window =
+            parse_duration("rollback-window", self.rollback_window.as_deref(), node.rollback_window)?;
         let policy = self.policy.clone().map(Policy::from_message).transpose();
-        let policy = policy.map_err(|invalid| refuse("policy", format!("{:?}", invalid.value), &invalid.allowed))?;
+        let policy =
+            policy.map_err(|invalid| invalid_option("policy", format!("{:?}", invalid.value), &invalid.allowed))?;
         let seed = Seed { policy, default_capacity: self.default_capacity };
         let log_format = self.log_format.unwrap_or_default();
         let log_level = self.log_level.clone().unwrap_or_else(|| "info,openraft=off".to_owned());
         let metrics_listen =
-            self.metrics_listen.as_deref().map(|at| parsed("metrics-listen", at, str::parse::<HostPort>));
+            self.metrics_listen.as_deref().map(|at| parse_option("metrics-listen", at, str::parse::<HostPort>));
         let metrics_listen = metrics_listen.transpose()?.map(|at| at.to_string());
-        let otlp_endpoint =
-            self.otlp_endpoint.as_deref().map(|at| parsed("otlp-endpoint", at, collector)).transpose()?;
-        let kubernetes = self.bridge()?;
-        let security = self.security(&listen, &node)?;
+        let otlp_endpoint = self
+            .otlp_endpoint
+            .as_deref()
+            .map(|at| parse_option("otlp-endpoint", at, parse_otlp_endpoint))
+            .transpose()?;
+        let kubernetes = self.bridge_options()?;
+        let security = self.security_config(&listen, &node)?;
         let archive = self.archive()?;
-        self.clone().bounds(&mut node)?;
-        let gateway = self.gateway(&node)?;
+        self.clone().apply_limits_and_timings(&mut node)?;
+        let gateway = self.gateway_options(&node)?;
         Ok(Config {
             node,
             listen,
@@ -182,7 +191,7 @@ impl Flags {
             otlp_endpoint,
             security,
             archive,
-            without_effect: self.without_effect(),
+            without_effect: self.ignored_option_warnings(),
         })
     }
 
@@ -196,7 +205,7 @@ impl Flags {
             ("roles-file", &self.roles_file),
         ] {
             if let Some(given) = given {
-                parsed(key, &given.to_string_lossy(), |_| path::checked(given.clone()))?;
+                parse_option(key, &given.to_string_lossy(), |_| path::checked(given.clone()))?;
             }
         }
         Ok(())
@@ -209,11 +218,11 @@ impl Flags {
             ("waiting-commands", count(self.waiting_commands), 1, ""),
             ("snapshot-entries", self.snapshot_entries, 1, ""),
             ("snapshot-log-bytes", size(self.snapshot_log_bytes), 1, " byte"),
-            ("entry-bytes", size(self.entry_bytes), COMMAND_BYTES, " bytes"),
-            ("waiting-bytes", size(self.waiting_bytes), COMMAND_BYTES, " bytes"),
+            ("entry-bytes", size(self.entry_bytes), COMMAND_BYTES_MIN, " bytes"),
+            ("waiting-bytes", size(self.waiting_bytes), COMMAND_BYTES_MIN, " bytes"),
         ] {
             if let Some(given) = given.filter(|given| *given < least) {
-                return Err(refuse(key, given, &format!("at least {least}{unit}")));
+                return Err(invalid_option(key, given, &format!("at least {least}{unit}")));
             }
         }
         Ok(())
@@ -223,7 +232,7 @@ impl Flags {
         self.egress_lease.is_some() || self.egress_restart_lease.is_some() || self.egress_vanish_share.is_some()
     }
 
-    fn without_effect(&self) -> Vec<&'static str> {
+    fn ignored_option_warnings(&self) -> Vec<&'static str> {
         let all = [
             (self.plaintext == Some(true) && self.cert_file.is_some(), "--plaintext has no effect with --cert-file"),
             (
@@ -234,13 +243,13 @@ impl Flags {
         all.into_iter().filter_map(|(applies, warning)| applies.then_some(warning)).collect()
     }
 
-    fn security(&self, listen: &HostPort, node: &NodeConfig) -> Result<Option<SecurityConfig>, Error> {
+    fn security_config(&self, listen: &HostPort, node: &NodeConfig) -> Result<Option<SecurityConfig>, Error> {
         let files =
             [("cert-file", &self.cert_file), ("key-file", &self.key_file), ("trusted-ca-file", &self.trusted_ca_file)];
         if let [(_, Some(certificate)), (_, Some(key)), (_, Some(authorities))] = files {
-            let replicas = self.replica_organization.clone().unwrap_or_else(|| REPLICAS.to_owned());
+            let replicas = self.replica_organization.clone().unwrap_or_else(|| DEFAULT_REPLICA_ORGANIZATION.to_owned());
             if replicas.is_empty() {
-                return Err(refuse("replica-organization", "an empty name", "the name of an organization"));
+                return Err(invalid_option("replica-organization", "an empty name", "the name of an organization"));
             }
             return Ok(Some(SecurityConfig {
                 own: KeyPairFiles { certificate: certificate.clone(), key: key.clone() },
@@ -254,33 +263,36 @@ impl Flags {
         if let Some((key, _)) = files.iter().find(|(_, file)| file.is_none())
             && files.iter().any(|(_, file)| file.is_some())
         {
-            return Err(missing(key, "TLS needs a certificate, its key and a CA bundle"));
+            return Err(missing_option(key, "TLS needs a certificate, its key and a CA bundle"));
         }
         for (key, is_given) in
             [("roles-file", self.roles_file.is_some()), ("replica-organization", self.replica_organization.is_some())]
         {
             if is_given {
-                return Err(missing("cert-file", &format!("{key} requires TLS")));
+                return Err(missing_option("cert-file", &format!("{key} requires TLS")));
             }
         }
         if !listen.is_loopback() && self.plaintext != Some(true) {
             let why = format!("{listen} is not a loopback address, so it needs TLS or --plaintext");
-            return Err(missing("cert-file", &why));
+            return Err(missing_option("cert-file", &why));
         }
         Ok(None)
     }
 
-    fn bridge(&self) -> Result<Option<Options>, Error> {
-        let node_grace = span("node-grace", self.node_grace.as_deref(), Duration::ZERO)?;
-        let node_stable = span("node-stable", self.node_stable.as_deref(), Duration::ZERO)?;
+    fn bridge_options(&self) -> Result<Option<Options>, Error> {
+        let node_grace = parse_duration("node-grace", self.node_grace.as_deref(), Duration::ZERO)?;
+        let node_stable = parse_duration("node-stable", self.node_stable.as_deref(), Duration::ZERO)?;
         let status_rate = self.status_rate.map_or(Options::default().status_rate, |rate| rate.0);
         if !Options::STATUS_RATES.contains(&status_rate) {
-            return Err(refuse("status-rate", format!("{status_rate} bytes"), "64KiB to 1GiB"));
+            return Err(invalid_option("status-rate", format!("{status_rate} bytes"), "64KiB to 1GiB"));
         }
-        let recheck_period =
-            period("recheck-period", self.recheck_period.as_deref(), Options::default().recheck_period)?;
+        let recheck_period = parse_positive_duration(
+            "recheck-period",
+            self.recheck_period.as_deref(),
+            Options::default().recheck_period,
+        )?;
         if !Options::RECHECK_PERIODS.contains(&recheck_period) {
-            return Err(refuse("recheck-period", format!("{recheck_period:?}"), "1s to 1m"));
+            return Err(invalid_option("recheck-period", format!("{recheck_period:?}"), "1s to 1m"));
         }
         let given = [
             ("node-grace", self.node_grace.as_ref().map(|given| format!("{given:?}"))),
@@ -293,7 +305,7 @@ impl Flags {
             if self.kubernetes.is_none()
                 && let Some(given) = given
             {
-                return Err(refuse(key, given, "only with --kubernetes"));
+                return Err(invalid_option(key, given, "only with --kubernetes"));
             }
         }
         Ok(self.kubernetes.map(|mode| Options {
@@ -311,36 +323,42 @@ impl Flags {
         let log = self.archive_log.unwrap_or(false);
         let Some(text) = &self.archive else {
             let is_meant = log || self.archive_period.is_some() || self.archive_keep.is_some();
-            return if is_meant { Err(missing("archive", "the other archive options require it")) } else { Ok(None) };
+            return if is_meant {
+                Err(missing_option("archive", "the other archive options require it"))
+            } else {
+                Ok(None)
+            };
         };
         let location = text.parse::<archive::Location>();
-        let location = location.map_err(|allowed| refuse("archive", format!("{text:?}"), &allowed))?;
-        let period = period("archive-period", self.archive_period.as_deref(), Duration::from_hours(1))?;
+        let location = location.map_err(|allowed| invalid_option("archive", format!("{text:?}"), &allowed))?;
+        let period =
+            parse_positive_duration("archive-period", self.archive_period.as_deref(), Duration::from_hours(1))?;
         let keep = self.archive_keep.unwrap_or(24);
         if keep == 0 {
-            return Err(refuse("archive-keep", keep, "at least 1"));
+            return Err(invalid_option("archive-keep", keep, "at least 1"));
         }
         Ok(Some(archive::Options { location, log, period, keep }))
     }
 
-    fn gateway(&self, node: &NodeConfig) -> Result<Option<GatewayOptions>, Error> {
-        let lease = span("egress-lease", self.egress_lease.as_deref(), Duration::from_secs(3))?;
+    fn gateway_options(&self, node: &NodeConfig) -> Result<Option<GatewayOptions>, Error> {
+        let lease = parse_duration("egress-lease", self.egress_lease.as_deref(), Duration::from_secs(3))?;
         if !(Duration::from_secs(1)..=LEASE_MAX).contains(&lease) {
-            return Err(refuse("egress-lease", format!("{lease:?}"), "1s to 10m"));
+            return Err(invalid_option("egress-lease", format!("{lease:?}"), "1s to 10m"));
         }
-        let restart_lease = span("egress-restart-lease", self.egress_restart_lease.as_deref(), Duration::from_mins(1))?;
+        let restart_lease =
+            parse_duration("egress-restart-lease", self.egress_restart_lease.as_deref(), Duration::from_mins(1))?;
         if restart_lease > LEASE_MAX {
-            return Err(refuse("egress-restart-lease", format!("{restart_lease:?}"), "0s to 10m"));
+            return Err(invalid_option("egress-restart-lease", format!("{restart_lease:?}"), "0s to 10m"));
         }
         let vanish_share = self.egress_vanish_share.unwrap_or(50);
         if !(1..=100).contains(&vanish_share) {
-            return Err(refuse("egress-vanish-share", vanish_share, "1 to 100"));
+            return Err(invalid_option("egress-vanish-share", vanish_share, "1 to 100"));
         }
         let (setting, liveness) = match self.egress_gateway {
             Some(Gateway::On) => ("on", Liveness::Session),
             Some(Gateway::ReadyNodes) => ("ready-nodes", Liveness::Both),
             None if self.has_gateway_options() => {
-                return Err(missing(
+                return Err(missing_option(
                     "egress-gateway",
                     "egress-lease, egress-restart-lease and egress-vanish-share require it",
                 ));
@@ -350,51 +368,53 @@ impl Flags {
         match self.kubernetes {
             Some(Mode::Standalone) => {}
             Some(Mode::Antrea) => {
-                return Err(refuse(
+                return Err(invalid_option(
                     "egress-gateway",
                     setting,
                     "off, because Antrea's agents host Egress IPs in antrea mode",
                 ));
             }
-            None => return Err(refuse("egress-gateway", setting, "only with --kubernetes")),
+            None => return Err(invalid_option("egress-gateway", setting, "only with --kubernetes")),
         }
         Ok(Some(GatewayOptions { liveness, lease, restart_lease, election: node.timings.election_min, vanish_share }))
     }
 
-    fn members(&self) -> Result<Vec<(String, String)>, Error> {
+    fn parse_initial_members(&self) -> Result<Vec<(String, String)>, Error> {
         let text = self.initial_members.as_deref().unwrap_or_default();
         let member = |item: &str| {
-            let refused = || refuse("initial-members", format!("{item:?}"), "NAME=HOST:PORT, comma-separated");
+            let refused = || invalid_option("initial-members", format!("{item:?}"), "NAME=HOST:PORT, comma-separated");
             let (name, at) = item.split_once('=').ok_or_else(refused)?;
-            let address = parsed("initial-members", at, HostPort::dialable)?;
-            Ok((parsed("initial-members", name.trim(), member_name)?, address.to_string()))
+            let address = parse_option("initial-members", at, HostPort::dialable)?;
+            Ok((parse_option("initial-members", name.trim(), member_name)?, address.to_string()))
         };
         text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(member).collect()
     }
 
-    fn hosts(&self) -> Result<Hosts, Error> {
+    fn parse_static_hosts(&self) -> Result<Hosts, Error> {
         let hosts = self.resolve.as_deref().unwrap_or_default().parse::<Hosts>();
-        hosts.map_err(|why| Error::Config(format!("resolve: {why} ({})", places("resolve"))))
+        hosts.map_err(|why| Error::Config(format!("resolve: {why} ({})", option_spellings("resolve"))))
     }
 
-    fn bounds(self, node: &mut NodeConfig) -> Result<(), Error> {
+    fn apply_limits_and_timings(self, node: &mut NodeConfig) -> Result<(), Error> {
         node.cluster_token = self.cluster_token.unwrap_or_default();
         let limits = &mut node.limits;
         limits.entry_commands = self.entry_commands.unwrap_or(limits.entry_commands);
-        limits.entry_bytes = bytes(self.entry_bytes, limits.entry_bytes);
+        limits.entry_bytes = bytes_or_default(self.entry_bytes, limits.entry_bytes);
         limits.waiting_commands = self.waiting_commands.unwrap_or(limits.waiting_commands);
-        limits.waiting_bytes = bytes(self.waiting_bytes, limits.waiting_bytes);
+        limits.waiting_bytes = bytes_or_default(self.waiting_bytes, limits.waiting_bytes);
         let snapshots = &mut node.snapshots;
         snapshots.entries = self.snapshot_entries.unwrap_or(snapshots.entries);
         snapshots.log_bytes = self.snapshot_log_bytes.map_or(snapshots.log_bytes, |size| size.0);
         snapshots.keep_entries = self.snapshot_keep_entries.unwrap_or(snapshots.keep_entries);
         node.disk_watermark = self.disk_watermark.map_or(node.disk_watermark, |size| size.0);
         let timings = &mut node.timings;
-        timings.heartbeat = period("heartbeat", self.heartbeat.as_deref(), timings.heartbeat)?;
-        timings.election_min = period("election-min", self.election_min.as_deref(), timings.election_min)?;
-        timings.election_max = period("election-max", self.election_max.as_deref(), timings.election_max)?;
-        timings.file_check = period("file-check", self.file_check.as_deref(), timings.file_check)?;
-        timings.row_check = period("row-check", self.row_check.as_deref(), timings.row_check)?;
+        timings.heartbeat = parse_positive_duration("heartbeat", self.heartbeat.as_deref(), timings.heartbeat)?;
+        timings.election_min =
+            parse_positive_duration("election-min", self.election_min.as_deref(), timings.election_min)?;
+        timings.election_max =
+            parse_positive_duration("election-max", self.election_max.as_deref(), timings.election_max)?;
+        timings.file_check = parse_positive_duration("file-check", self.file_check.as_deref(), timings.file_check)?;
+        timings.row_check = parse_positive_duration("row-check", self.row_check.as_deref(), timings.row_check)?;
         node.validate().map_err(|error| match error {
             holdfast_raft::Error::Config { key, why } => Error::Config(format!("{}: {why}", key.replace('_', "-"))),
             error => Error::Config(error.to_string()),
@@ -402,7 +422,7 @@ impl Flags {
     }
 }
 
-fn bytes(size: Option<ByteSize>, default: usize) -> usize {
+fn bytes_or_default(size: Option<ByteSize>, default: usize) -> usize {
     size.map_or(default, |size| usize::try_from(size.0).unwrap_or(usize::MAX))
 }
 
@@ -418,12 +438,12 @@ pub fn member_name(text: &str) -> Result<String, String> {
 mod tests {
     use super::*;
 
-    fn minimal() -> Flags {
+    fn minimal_flags() -> Flags {
         Flags { name: Some("a".into()), data_dir: Some("/data".into()), ..Flags::default() }
     }
 
-    fn refusal(flags: Flags) -> String {
-        let failure = flags.check().expect_err("must be refused");
+    fn load_error(flags: Flags) -> String {
+        let failure = flags.into_config().expect_err("must be refused");
         assert!(matches!(failure, Error::Config(_)), "{failure}");
         failure.to_string()
     }
@@ -436,23 +456,23 @@ mod tests {
         )
         .expect("reads");
         let flags = Flags { name: Some("flag".into()), ..Flags::default() };
-        let config = flags.over(file).check().expect("is right");
+        let config = flags.merge_with_file(file).into_config().expect("is right");
         assert_eq!((config.node.name.as_str(), config.node.data_dir.to_str()), ("flag", Some("/file")));
         assert_eq!((config.node.limits.entry_commands, config.node.timings.heartbeat.as_millis()), (7, 250));
-        assert_eq!((config.seed.policy, config.listen.as_str()), (Some(Policy::Spread), LISTEN));
+        assert_eq!((config.seed.policy, config.listen.as_str()), (Some(Policy::Spread), DEFAULT_LISTEN));
         assert_eq!((config.node.disk_watermark, config.node.snapshots.log_bytes), (8 << 20, 16 << 20));
     }
 
     #[test]
     fn a_value_that_is_not_allowed_is_named_by_its_key() {
         assert!(
-            refusal(Flags { name: None, ..minimal() })
+            load_error(Flags { name: None, ..minimal_flags() })
                 .starts_with("name: missing: it is required (--name, HOLDFAST_NAME, ")
         );
         let with = |change: fn(&mut Flags)| {
-            let mut flags = minimal();
+            let mut flags = minimal_flags();
             change(&mut flags);
-            refusal(flags)
+            load_error(flags)
         };
         for (text, key) in [
             (with(|flags| flags.listen = Some("here".into())), "listen: \"here\""),

@@ -8,26 +8,26 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 /// The number of messages that are buffered for the client.
-const AHEAD: usize = 1;
+const BUFFERED_MESSAGES: usize = 1;
 
 /// Streams the messages while holding the permit. A client that reads nothing for `idle_timeout` gets an error instead
 /// of the rest, so that it cannot hold the permit and the messages' memory forever.
-pub fn stream<T: Send + 'static>(
+pub fn stream_with_timeout<T: Send + 'static>(
     messages: impl Iterator<Item = T> + Send + 'static,
     permit: OwnedSemaphorePermit,
-    patience: Duration,
+    idle_timeout: Duration,
 ) -> impl Stream<Item = Result<T, Status>> + Send + 'static {
-    let (sender, receiver) = mpsc::channel(AHEAD);
+    let (sender, receiver) = mpsc::channel(BUFFERED_MESSAGES);
     let (end, ended) = oneshot::channel();
     tokio::spawn(async move {
         let _held = permit;
         for message in messages {
-            match tokio::time::timeout(patience, sender.send(Ok(message))).await {
+            match tokio::time::timeout(idle_timeout, sender.send(Ok(message))).await {
                 Ok(Ok(())) => {}
                 // The client is gone.
                 Ok(Err(_)) => return,
                 Err(_) => {
-                    let why = format!("the client did not read from the stream for {} s", patience.as_secs_f64());
+                    let why = format!("the client did not read from the stream for {} s", idle_timeout.as_secs_f64());
                     drop(end.send(Some(Status::aborted(why))));
                     return;
                 }
@@ -55,7 +55,7 @@ mod tests {
     async fn a_slow_client_gets_an_error_and_releases_its_permit() {
         let permits = Arc::new(Semaphore::new(1));
         let permit = permits.clone().try_acquire_owned().expect("it is free");
-        let slow = stream(0..5, permit, Duration::from_millis(1));
+        let slow = stream_with_timeout(0..5, permit, Duration::from_millis(1));
         let permit = permits.clone().acquire_owned().await.expect("it is free again");
         let taken: Vec<Result<i32, Status>> = slow.collect().await;
         assert!(taken.len() < 6 && taken.iter().rev().skip(1).all(Result::is_ok), "{taken:?}");
@@ -64,14 +64,14 @@ mod tests {
         assert!(ended.message().contains("0.001 s"), "{ended}");
 
         let broken = (0..5).inspect(|number| assert!(*number < 2, "it breaks"));
-        let taken: Vec<_> = stream(broken, permit, Duration::from_mins(1)).collect().await;
+        let taken: Vec<_> = stream_with_timeout(broken, permit, Duration::from_mins(1)).collect().await;
         assert_eq!(
             taken.last().expect("it ends").as_ref().expect_err("it ends with an error").code(),
             tonic::Code::Internal
         );
 
         let permit = permits.clone().acquire_owned().await.expect("it is free again");
-        let quick = stream(0..5, permit, Duration::from_mins(1));
+        let quick = stream_with_timeout(0..5, permit, Duration::from_mins(1));
         let taken: Vec<i32> = quick.map(|taken| taken.expect("it keeps up")).collect().await;
         assert_eq!(taken, [0, 1, 2, 3, 4]);
         assert!(permits.try_acquire().is_ok());

@@ -17,11 +17,11 @@ use tokio_util::io::ReaderStream;
 use tonic::metadata::MetadataMap;
 use tonic::{Extensions, Request, Response, Status};
 
-use super::deadline::deadline;
+use super::deadline::request_deadline;
 use super::kubernetes::Kubernetes;
 use super::lost_pods::lost_pod_addresses;
 use super::replica::Replica;
-use super::usage::Census;
+use super::usage::LedgerStats;
 use super::{disk_reads, status};
 use crate::auth::{Audit, Caller};
 use crate::wire::words::time;
@@ -32,10 +32,10 @@ const FINDINGS_MAX: usize = 1_000;
 /// The number of in-memory rows that are checked per batch.
 const CHECK_ROWS: usize = 256;
 /// Each check builds a second ledger from all rows.
-const CHECKS: usize = 1;
+const CONCURRENT_CHECKS_MAX: usize = 1;
 const SNAPSHOT_PART_BYTES: usize = 256 << 10;
 /// How long a replica waits to apply a membership change that it has forwarded to the leader.
-const CATCH_UP: Duration = Duration::from_secs(10);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 /// A larger skew between this replica's clock and the ledger's causes a warning.
 const SKEW_MAX_MS: u64 = 60_000;
 
@@ -49,11 +49,11 @@ pub struct ClusterService<R> {
 
 impl<R: Replica> ClusterService<R> {
     pub fn new(replica: R, kubernetes: Option<Kubernetes>, credentials: Option<Arc<Credentials>>) -> ClusterService<R> {
-        ClusterService { replica, kubernetes, credentials, checks: Arc::new(Semaphore::new(CHECKS)) }
+        ClusterService { replica, kubernetes, credentials, checks: Arc::new(Semaphore::new(CONCURRENT_CHECKS_MAX)) }
     }
 
     /// Changes the membership, and returns this replica's status afterwards.
-    async fn change(
+    async fn change_membership(
         &self,
         change: MemberChange,
         metadata: &MetadataMap,
@@ -70,19 +70,19 @@ impl<R: Replica> ClusterService<R> {
         let object = name.map_or_else(|| "group".to_owned(), |name| format!("member {name}"));
         let audit = Audit::begin(Caller::of(extensions), call, vec![object]);
         let removed = name.filter(|_| matches!(change, MemberChange::Remove(_))).cloned();
-        let until = deadline(metadata);
+        let until = request_deadline(metadata);
         if let Err(error) = self.replica.change(change, until).await {
             if !matches!(error, MemberError::Deadline { .. } | MemberError::NotReady { .. }) {
-                audit.end(["refused"], None);
+                audit.finish(["refused"], None);
             }
-            return Err(status::member(&error));
+            return Err(status::from_member_error(&error));
         }
         // The leader has made the change, and this replica may not have it yet. It never gets its own removal.
         let is_removed = removed == Some(self.replica.status().await.name);
-        let patience = CATCH_UP.min(until.saturating_duration_since(Instant::now()) / 2);
-        let has_change = !is_removed && self.replica.read_index(Instant::now() + patience).await.is_ok();
+        let catch_up_timeout = CATCH_UP_TIMEOUT.min(until.saturating_duration_since(Instant::now()) / 2);
+        let has_change = !is_removed && self.replica.read_index(Instant::now() + catch_up_timeout).await.is_ok();
         let mut status = self.replica.status().await;
-        audit.end(["done"], status.applied.filter(|_| has_change));
+        audit.finish(["done"], status.applied.filter(|_| has_change));
         status.members.retain(|member| Some(&member.id.name) != removed.as_ref());
         Ok(status)
     }
@@ -90,29 +90,29 @@ impl<R: Replica> ClusterService<R> {
     /// Takes a snapshot, and returns the last log index in it.
     async fn take_snapshot(&self, call: &'static str, caller: Caller, until: Instant) -> Result<u64, Status> {
         let audit = Audit::begin(caller, call, vec!["ledger".to_owned()]);
-        let index = self.replica.snapshot(until).await.map_err(|error| status::member(&error))?;
-        audit.end(["done"], Some(index));
+        let index = self.replica.snapshot(until).await.map_err(|error| status::from_member_error(&error))?;
+        audit.finish(["done"], Some(index));
         Ok(index)
     }
 }
 
-fn name(name: String) -> Result<String, Status> {
+fn parse_member_name(name: String) -> Result<String, Status> {
     wire::name("name", name).map(|name| name.to_string()).map_err(status::invalid)
 }
 
-fn address(address: String) -> Result<String, Status> {
+fn parse_member_address(address: String) -> Result<String, Status> {
     wire::host_and_port("address", address).map_err(status::invalid)
 }
 
 /// Runs blocking work while holding a permit. Other callers wait for the permit until their deadline.
-async fn in_turn<T: Send + 'static>(
-    turns: &Arc<Semaphore>,
+async fn run_blocking_with_permit<T: Send + 'static>(
+    permits: &Arc<Semaphore>,
     until: Instant,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Status> {
-    let permit = tokio::time::timeout_at(until.into(), turns.clone().acquire_owned()).await;
+    let permit = tokio::time::timeout_at(until.into(), permits.clone().acquire_owned()).await;
     let Ok(Ok(permit)) = permit else {
-        return Err(status::overloaded("check at a time", CHECKS));
+        return Err(status::overloaded("check at a time", CONCURRENT_CHECKS_MAX));
     };
     // The work continues if the RPC is cancelled, and holds the permit until it is done.
     let done = tokio::task::spawn_blocking(move || {
@@ -123,14 +123,14 @@ async fn in_turn<T: Send + 'static>(
     done.await.map_err(|error| Status::internal(format!("the check failed: {error}")))
 }
 
-fn id(node: u64) -> String {
+fn format_node_id(node: u64) -> String {
     format!("{node:016x}")
 }
 
-fn member(member: &MemberStatus) -> v1::Member {
+fn encode_member(member: &MemberStatus) -> v1::Member {
     v1::Member {
         name: member.id.name.clone(),
-        id: id(member.id.node),
+        id: format_node_id(member.id.node),
         address: member.id.address.clone(),
         voter: member.voter,
         leader: member.leader,
@@ -141,9 +141,9 @@ fn member(member: &MemberStatus) -> v1::Member {
     }
 }
 
-fn members(status: &ReplicaStatus) -> v1::MemberListResponse {
+fn encode_member_list(status: &ReplicaStatus) -> v1::MemberListResponse {
     let cluster_id = status.cluster.map(|id| id.to_string()).unwrap_or_default();
-    let items = status.members.iter().map(member).collect();
+    let items = status.members.iter().map(encode_member).collect();
     v1::MemberListResponse { cluster_id, items, warnings: voter_warning(status).into_iter().collect() }
 }
 
@@ -158,7 +158,7 @@ fn voter_warning(status: &ReplicaStatus) -> Option<String> {
 }
 
 /// Describes what blocks the upgrade of the cluster version.
-fn held_back(by: &HeldBack) -> String {
+fn describe_upgrade_blocker(by: &HeldBack) -> String {
     match by {
         HeldBack::Member { name, known: Some(known) } => format!("{name} supports cluster version {known}"),
         HeldBack::Member { name, known: None } => format!("{name} does not report its supported cluster version"),
@@ -174,7 +174,7 @@ fn held_back(by: &HeldBack) -> String {
     }
 }
 
-fn role(role: Role) -> &'static str {
+fn role_name(role: Role) -> &'static str {
     match role {
         Role::None => "Unformed",
         Role::Learner => "Learner",
@@ -199,7 +199,7 @@ fn address_warning(status: &ReplicaStatus) -> Option<String> {
 }
 
 /// Conditions that an operator should look at.
-fn warnings(status: &ReplicaStatus) -> Vec<String> {
+fn status_warnings(status: &ReplicaStatus) -> Vec<String> {
     let mut warnings = Vec::new();
     match &status.phase {
         Phase::Forming { why } | Phase::Outside { why } => warnings.push(why.clone()),
@@ -238,17 +238,17 @@ fn warnings(status: &ReplicaStatus) -> Vec<String> {
 }
 
 /// The earliest expiry of these certificates.
-fn expiry(credentials: &Credentials) -> String {
+fn format_expiry(credentials: &Credentials) -> String {
     let since = credentials.expires().duration_since(UNIX_EPOCH).unwrap_or_default();
     time(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }
 
-fn hexadecimal(digest: u128) -> String {
+fn format_digest(digest: u128) -> String {
     format!("{digest:032x}")
 }
 
 /// Checks the store's invariants, and recomputes its digest if possible.
-fn check(store: &Arc<Store>) -> v1::CheckResponse {
+fn check_store(store: &Arc<Store>) -> v1::CheckResponse {
     // Check the in-memory ledger in batches, because each batch blocks applying log entries.
     let mut findings = Vec::new();
     let mut after = None;
@@ -264,7 +264,7 @@ fn check(store: &Arc<Store>) -> v1::CheckResponse {
     // to the same one.
     let (meta, recomputed_digest) = match store.check() {
         Ok(found) => {
-            let digest = hexadecimal(found.digest);
+            let digest = format_digest(found.digest);
             (found, digest)
         }
         Err(error) => {
@@ -275,7 +275,7 @@ fn check(store: &Arc<Store>) -> v1::CheckResponse {
     v1::CheckResponse {
         index: applied_index(&meta).unwrap_or_default(),
         revision: meta.history.last(),
-        digest: hexadecimal(meta.digest),
+        digest: format_digest(meta.digest),
         recomputed_digest,
         findings,
         ..v1::CheckResponse::default()
@@ -285,12 +285,13 @@ fn check(store: &Arc<Store>) -> v1::CheckResponse {
 #[tonic::async_trait]
 impl<R: Replica> Service for ClusterService<R> {
     async fn status(&self, _: Request<v1::StatusRequest>) -> Result<Response<v1::StatusResponse>, Status> {
-        let summary = disk_reads::read(self.replica.store(), |store| Ok(Census::of(store).summary())).await?;
+        let summary =
+            disk_reads::read_blocking(self.replica.store(), |store| Ok(LedgerStats::of(store).summary())).await?;
         let status = self.replica.status().await;
         let store = self.replica.store();
         // Digest, index and revision are of the same entry, so that replicas can be compared.
         let meta = store.meta();
-        let mut warnings = warnings(&status);
+        let mut warnings = status_warnings(&status);
         let blocker = self.kubernetes.as_ref().and_then(|it| it.gateway.as_ref()?.failover_blocker());
         warnings.extend(blocker.map(|why| format!("egress IPs cannot fail over, because {why}")));
         let (ledger_time, kubernetes) = store.read(|ledger| {
@@ -298,14 +299,14 @@ impl<R: Replica> Service for ClusterService<R> {
             (ledger.tables().clock().time, kubernetes)
         });
         let history = store.history_extent();
-        let v1::MemberListResponse { cluster_id, items, .. } = members(&status);
+        let v1::MemberListResponse { cluster_id, items, .. } = encode_member_list(&status);
         Ok(Response::new(v1::StatusResponse {
             cluster_id,
             name: status.name,
-            id: id(status.node),
+            id: format_node_id(status.node),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             commit: crate::version::COMMIT.to_owned(),
-            role: role(status.role).to_owned(),
+            role: role_name(status.role).to_owned(),
             term: status.term,
             leader: status.leader.map(|leader| leader.name),
             last_log_index: status.last_log.unwrap_or(0),
@@ -315,7 +316,7 @@ impl<R: Replica> Service for ClusterService<R> {
             purged_index: status.purged,
             revision: meta.history.last(),
             ledger_time: time(ledger_time),
-            digest: hexadecimal(meta.digest),
+            digest: format_digest(meta.digest),
             history_first_revision: if history.count() == 0 { 0 } else { history.first },
             history_rows: history.count(),
             clock_skew_ms: status.clock_skew_ms.unwrap_or(0),
@@ -324,19 +325,19 @@ impl<R: Replica> Service for ClusterService<R> {
                 // From the same entry as the digest.
                 in_force: meta.rules,
                 known: status.rules.known,
-                held_back: status.rules.held_back.iter().map(held_back).collect(),
+                held_back: status.rules.held_back.iter().map(describe_upgrade_blocker).collect(),
             }),
             warnings,
             members: items,
             kubernetes,
-            certificate_expires: self.credentials.as_ref().map(|credentials| expiry(credentials)),
+            certificate_expires: self.credentials.as_ref().map(|credentials| format_expiry(credentials)),
             lost_pod_addresses: lost_pod_addresses(&store) as u64,
             ledger: Some(summary),
         }))
     }
 
     async fn member_list(&self, _: Request<v1::MemberListRequest>) -> Result<Response<v1::MemberListResponse>, Status> {
-        Ok(Response::new(members(&self.replica.status().await)))
+        Ok(Response::new(encode_member_list(&self.replica.status().await)))
     }
 
     async fn member_add(
@@ -344,9 +345,9 @@ impl<R: Replica> Service for ClusterService<R> {
         request: Request<v1::MemberAddRequest>,
     ) -> Result<Response<v1::MemberListResponse>, Status> {
         let (metadata, extensions, request) = request.into_parts();
-        let (name, address) = (name(request.name)?, address(request.address)?);
-        let status = self.change(MemberChange::AddLearner(name, address), &metadata, &extensions).await?;
-        Ok(Response::new(members(&status)))
+        let (name, address) = (parse_member_name(request.name)?, parse_member_address(request.address)?);
+        let status = self.change_membership(MemberChange::AddLearner(name, address), &metadata, &extensions).await?;
+        Ok(Response::new(encode_member_list(&status)))
     }
 
     async fn member_promote(
@@ -354,9 +355,9 @@ impl<R: Replica> Service for ClusterService<R> {
         request: Request<v1::MemberPromoteRequest>,
     ) -> Result<Response<v1::MemberListResponse>, Status> {
         let (metadata, extensions, request) = request.into_parts();
-        let name = name(request.name)?;
-        let status = self.change(MemberChange::Promote(name), &metadata, &extensions).await?;
-        Ok(Response::new(members(&status)))
+        let name = parse_member_name(request.name)?;
+        let status = self.change_membership(MemberChange::Promote(name), &metadata, &extensions).await?;
+        Ok(Response::new(encode_member_list(&status)))
     }
 
     async fn member_remove(
@@ -364,9 +365,9 @@ impl<R: Replica> Service for ClusterService<R> {
         request: Request<v1::MemberRemoveRequest>,
     ) -> Result<Response<v1::MemberListResponse>, Status> {
         let (metadata, extensions, request) = request.into_parts();
-        let name = name(request.name)?;
-        let status = self.change(MemberChange::Remove(name), &metadata, &extensions).await?;
-        Ok(Response::new(members(&status)))
+        let name = parse_member_name(request.name)?;
+        let status = self.change_membership(MemberChange::Remove(name), &metadata, &extensions).await?;
+        Ok(Response::new(encode_member_list(&status)))
     }
 
     async fn member_update(
@@ -374,9 +375,9 @@ impl<R: Replica> Service for ClusterService<R> {
         request: Request<v1::MemberUpdateRequest>,
     ) -> Result<Response<v1::MemberListResponse>, Status> {
         let (metadata, extensions, request) = request.into_parts();
-        let (name, address) = (name(request.name)?, address(request.address)?);
-        let status = self.change(MemberChange::Update(name, address), &metadata, &extensions).await?;
-        Ok(Response::new(members(&status)))
+        let (name, address) = (parse_member_name(request.name)?, parse_member_address(request.address)?);
+        let status = self.change_membership(MemberChange::Update(name, address), &metadata, &extensions).await?;
+        Ok(Response::new(encode_member_list(&status)))
     }
 
     async fn member_replace(
@@ -384,10 +385,11 @@ impl<R: Replica> Service for ClusterService<R> {
         request: Request<v1::MemberReplaceRequest>,
     ) -> Result<Response<v1::MemberListResponse>, Status> {
         let (metadata, extensions, request) = request.into_parts();
-        let name = name(request.name)?;
-        let address = Some(request.address).filter(|address| !address.is_empty()).map(address).transpose()?;
-        let status = self.change(MemberChange::Replace(name, address), &metadata, &extensions).await?;
-        Ok(Response::new(members(&status)))
+        let name = parse_member_name(request.name)?;
+        let address =
+            Some(request.address).filter(|address| !address.is_empty()).map(parse_member_address).transpose()?;
+        let status = self.change_membership(MemberChange::Replace(name, address), &metadata, &extensions).await?;
+        Ok(Response::new(encode_member_list(&status)))
     }
 
     async fn leader_transfer(
@@ -397,14 +399,15 @@ impl<R: Replica> Service for ClusterService<R> {
         let (metadata, extensions, request) = request.into_parts();
         let to = wire::name_or_empty(request.to).within("to").map_err(status::invalid)?;
         let to = (!to.is_empty()).then(|| to.to_string());
-        let status = self.change(MemberChange::Transfer(to), &metadata, &extensions).await?;
+        let status = self.change_membership(MemberChange::Transfer(to), &metadata, &extensions).await?;
         let leader = status.leader.map(|leader| leader.name).unwrap_or_default();
         Ok(Response::new(v1::LeaderTransferResponse { leader }))
     }
 
     async fn snapshot(&self, request: Request<v1::SnapshotRequest>) -> Result<Response<v1::SnapshotResponse>, Status> {
-        let index =
-            self.take_snapshot("Snapshot", Caller::of(request.extensions()), deadline(request.metadata())).await?;
+        let index = self
+            .take_snapshot("Snapshot", Caller::of(request.extensions()), request_deadline(request.metadata()))
+            .await?;
         Ok(Response::new(v1::SnapshotResponse { index }))
     }
 
@@ -414,9 +417,9 @@ impl<R: Replica> Service for ClusterService<R> {
         &self,
         request: Request<v1::SnapshotSaveRequest>,
     ) -> Result<Response<Self::SnapshotSaveStream>, Status> {
-        let until = deadline(request.metadata());
+        let until = request_deadline(request.metadata());
         if !request.get_ref().stale {
-            self.replica.read_index(until).await.map_err(|error| status::read(&error))?;
+            self.replica.read_index(until).await.map_err(|error| status::from_read_error(&error))?;
         }
         self.take_snapshot("SnapshotSave", Caller::of(request.extensions()), until).await?;
         let path = self.replica.snapshot_file().ok_or_else(|| Status::internal("the snapshot is gone"))?;
@@ -429,15 +432,15 @@ impl<R: Replica> Service for ClusterService<R> {
     }
 
     async fn compare(&self, request: Request<v1::CompareRequest>) -> Result<Response<v1::CompareResponse>, Status> {
-        let compared = self.replica.compare(deadline(request.metadata())).await;
-        compared.map(Response::new).map_err(|error| status::read(&error))
+        let compared = self.replica.compare(request_deadline(request.metadata())).await;
+        compared.map(Response::new).map_err(|error| status::from_read_error(&error))
     }
 
     async fn check(&self, request: Request<v1::CheckRequest>) -> Result<Response<v1::CheckResponse>, Status> {
-        let until = deadline(request.metadata());
+        let until = request_deadline(request.metadata());
         let name = self.replica.status().await.name;
         let store = self.replica.store();
-        let checked = in_turn(&self.checks, until, move || check(&store)).await?;
+        let checked = run_blocking_with_permit(&self.checks, until, move || check_store(&store)).await?;
         Ok(Response::new(v1::CheckResponse { name, ..checked }))
     }
 }
@@ -453,26 +456,26 @@ mod tests {
 
     #[tokio::test]
     async fn a_second_check_waits_for_the_permit_until_its_deadline() {
-        let turns = Arc::new(Semaphore::new(CHECKS));
+        let permits = Arc::new(Semaphore::new(CONCURRENT_CHECKS_MAX));
         let soon = || Instant::now() + Duration::from_millis(20);
         let late = || Instant::now() + Duration::from_mins(1);
         let (go, wait) = mpsc::channel::<()>();
         let first = tokio::spawn({
-            let turns = turns.clone();
-            async move { in_turn(&turns, late(), move || wait.recv().is_ok()).await }
+            let permits = permits.clone();
+            async move { run_blocking_with_permit(&permits, late(), move || wait.recv().is_ok()).await }
         });
-        while turns.available_permits() > 0 {
+        while permits.available_permits() > 0 {
             tokio::task::yield_now().await;
         }
-        let refused = in_turn(&turns, soon(), || ()).await.expect_err("the first is not done");
+        let refused = run_blocking_with_permit(&permits, soon(), || ()).await.expect_err("the first is not done");
         assert_eq!(
             (refused.code(), refused.message()),
             (Code::ResourceExhausted, "limit reached: at most 1 check at a time")
         );
         // The caller is cancelled; its work continues and holds the permit.
         first.abort();
-        assert!(in_turn(&turns, soon(), || ()).await.is_err());
-        let second = in_turn(&turns, late(), || 2);
+        assert!(run_blocking_with_permit(&permits, soon(), || ()).await.is_err());
+        let second = run_blocking_with_permit(&permits, late(), || 2);
         go.send(()).expect("it waits");
         assert_eq!(second.await.expect("it is its turn"), 2);
     }

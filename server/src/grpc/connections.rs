@@ -27,7 +27,7 @@ const LINGER: Duration = Duration::from_secs(1);
 /// Accepts connections. With `security`, each is yielded after its TLS handshake, which runs on `runtime`.
 ///
 /// After `stop` the listener closes, and the stream ends with the connections that clients have opened by then.
-pub(super) fn incoming(
+pub(super) fn accept_connections(
     listener: TcpListener,
     security: Option<Security>,
     runtime: Handle,
@@ -40,11 +40,11 @@ pub(super) fn incoming(
         let next = tokio::select! {
             biased;
             () = &mut stop => None,
-            connection = handshakes.next(&mut listener) => Some(connection),
+            connection = handshakes.next_connection(&mut listener) => Some(connection),
         };
         Some(match next {
             Some(connection) => (vec![connection], Some((listener, handshakes, stop))),
-            None => (handshakes.finish(listener).await, None),
+            None => (handshakes.close_and_drain(listener).await, None),
         })
     });
     batches.flat_map(iter)
@@ -58,10 +58,10 @@ struct Handshakes {
 }
 
 impl Handshakes {
-    async fn next(&mut self, listener: &mut Listener<TcpListener>) -> Connection {
+    async fn next_connection(&mut self, listener: &mut Listener<TcpListener>) -> Connection {
         loop {
             let connection = tokio::select! {
-                (socket, from) = listener.accept() => self.begin(socket, from),
+                (socket, from) = listener.accept() => self.start_handshake(socket, from),
                 Some(ended) = self.running.join_next() => ended.ok().flatten(),
             };
             if let Some(connection) = connection {
@@ -72,9 +72,9 @@ impl Handshakes {
 
     /// Closes the listener, and returns the connections in its backlog or in their handshakes. Their clients may have
     /// sent calls already.
-    async fn finish(mut self, listener: Listener<TcpListener>) -> Vec<Connection> {
+    async fn close_and_drain(mut self, listener: Listener<TcpListener>) -> Vec<Connection> {
         let mut last: Vec<_> =
-            listener.close().into_iter().filter_map(|(socket, from)| self.begin(socket, from)).collect();
+            listener.close().into_iter().filter_map(|(socket, from)| self.start_handshake(socket, from)).collect();
         let deadline = Instant::now() + LINGER;
         while let Ok(Some(ended)) = timeout_at(deadline.into(), self.running.join_next()).await {
             last.extend(ended.ok().flatten());
@@ -83,7 +83,7 @@ impl Handshakes {
     }
 
     /// Returns the connection if it needs no handshake.
-    fn begin(&mut self, socket: Socket<TcpStream>, from: SocketAddr) -> Option<Connection> {
+    fn start_handshake(&mut self, socket: Socket<TcpStream>, from: SocketAddr) -> Option<Connection> {
         let mut client = Connected { address: Some(from), certificate: None, ticket: socket.ticket().clone() };
         let Some(Security { credentials, guard }) = self.security.clone() else {
             return Some(Connection { stream: Either::Left(socket), client, linger: None });
@@ -186,7 +186,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port on loopback");
         let mut client = TcpStream::connect(listener.local_addr().expect("it is bound")).await.expect("it listens");
         client.write_all(b"never read").await.expect("it is open");
-        let mut last: Vec<_> = incoming(listener, None, Handle::current(), async {}).collect().await;
+        let mut last: Vec<_> = accept_connections(listener, None, Handle::current(), async {}).collect().await;
         let mut connection = last.pop().expect("the backlog is accepted");
         connection.write_all(b"answer").await.expect("it is open");
         assert!(connection.shutdown().now_or_never().is_none(), "the client has not ended its side");

@@ -10,19 +10,19 @@ use super::status;
 
 /// Limits concurrent reads. Log entries are applied on the same thread pool, and must not queue behind a thousand
 /// readers.
-static AT_A_TIME: Semaphore = Semaphore::const_new(64);
+static READ_PERMITS: Semaphore = Semaphore::const_new(64);
 
 /// Runs a read on the blocking thread pool.
-pub async fn read<T: Send + 'static>(
+pub async fn read_blocking<T: Send + 'static>(
     store: Arc<Store>,
     read: impl FnOnce(&Store) -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, Status> {
-    let permit = AT_A_TIME.acquire().await.map_err(|closed| Status::internal(closed.to_string()))?;
+    let permit = READ_PERMITS.acquire().await.map_err(|closed| Status::internal(closed.to_string()))?;
     let read = tokio::task::spawn_blocking(move || {
         let read = read(&store);
         drop(permit);
         read
     });
     let read = read.await.map_err(|error| Status::internal(format!("a read failed: {error}")))?;
-    read.map_err(|error| status::store(&error))
+    read.map_err(|error| status::from_store_error(&error))
 }

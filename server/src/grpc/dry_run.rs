@@ -16,7 +16,7 @@ use tokio::time::{timeout, timeout_at};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-use super::page::chunks;
+use super::page::split_into_chunks;
 use super::replica::Replica;
 use super::{disk_reads, export, proposal, status};
 use crate::wire::words::time;
@@ -29,9 +29,9 @@ const CHANGES_MAX: usize = 1_000_000;
 /// The total size of a dry run's requests. Manifests have the same limit.
 const BYTES_MAX: usize = 64 << 20;
 /// How long a client may take to send a request, or to read a response.
-const PATIENCE: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a dry run may keep others waiting.
-const LIFETIME: Duration = Duration::from_mins(5);
+const DURATION_MAX: Duration = Duration::from_mins(5);
 /// Changes or declarations in one response.
 const ITEMS_PER_MESSAGE: usize = 1_000;
 
@@ -46,7 +46,7 @@ impl Default for Limit {
 
 impl Limit {
     /// Waits for a permit, because most dry runs take milliseconds.
-    pub async fn admit(&self, deadline: Instant) -> Result<OwnedSemaphorePermit, Status> {
+    pub async fn acquire_permit(&self, deadline: Instant) -> Result<OwnedSemaphorePermit, Status> {
         let permit = timeout_at(deadline.into(), Arc::clone(&self.0).acquire_owned()).await;
         permit.ok().and_then(Result::ok).ok_or_else(|| status::overloaded("dry runs at a time", DRY_RUNS_MAX))
     }
@@ -68,7 +68,7 @@ pub fn serve<R: Replica>(
         tokio::select! {
             ended = session.run(store, now, header, requests) => ended,
             () = sender.closed() => Ok(()),
-            () = tokio::time::sleep(LIFETIME) => Err(exceeds(LIFETIME.as_secs(), "seconds")),
+            () = tokio::time::sleep(DURATION_MAX) => Err(limit_error(DURATION_MAX.as_secs(), "seconds")),
         }
     });
     let end = stream::once(task).filter_map(|ended| {
@@ -93,36 +93,39 @@ impl Session {
         header: v1::Header,
         mut requests: Streaming<v1::DryRunRequest>,
     ) -> Result<(), Status> {
-        let ledger = disk_reads::read(Arc::clone(&store), move |_| store.copy_ledger()).await?;
+        let ledger = disk_reads::read_blocking(Arc::clone(&store), move |_| store.copy_ledger()).await?;
         let clock = ledger.tables().clock();
         let mut run = DryRun::new(ledger, header.index, now);
         let header = v1::Header { revision: clock.revision, time: time(clock.time), ..header };
         // Work that is already due happens regardless of the client's commands, so it is not reported as their effect.
         let mut is_due = true;
         while is_due {
-            (run, is_due) = step(run, |run| run.resume().is_some()).await?;
+            (run, is_due) = run_blocking(run, |run| run.resume().is_some()).await?;
         }
         self.send(DryRunResponse { header: Some(header), ..DryRunResponse::default() }).await?;
         let mut bytes = 0;
-        while let Some(request) = timeout(PATIENCE, requests.message()).await.map_err(|_| idle())?? {
+        while let Some(request) =
+            timeout(IDLE_TIMEOUT, requests.message()).await.map_err(|_| idle_timeout_error())??
+        {
             bytes += request.encoded_len();
             if bytes > BYTES_MAX {
-                return Err(exceeds(BYTES_MAX, "bytes of commands"));
+                return Err(limit_error(BYTES_MAX, "bytes of commands"));
             }
             run = match required("call", request.call).map_err(status::invalid)? {
                 Call::Propose(request) => self.propose(run, request).await?,
-                Call::Declarations(_) => self.declarations(run).await?,
+                Call::Declarations(_) => self.send_declarations(run).await?,
             };
         }
         Ok(())
     }
 
     async fn propose(&mut self, run: DryRun, mut request: v1::ProposeRequest) -> Result<DryRun, Status> {
-        proposal::fill_in(run.ledger(), &mut request);
-        let commands = proposal::fitted(run.ledger(), proposal::commands(request).map_err(status::invalid)?);
-        let new = proposal::admit(run.ledger(), &commands, self.bridged)?;
+        proposal::fill_pool_kinds(run.ledger(), &mut request);
+        let commands =
+            proposal::fit_to_cluster_version(run.ledger(), proposal::parse_commands(request).map_err(status::invalid)?);
+        let new = proposal::admit_commands(run.ledger(), &commands, self.bridged)?;
         let proposed = commands.clone();
-        let (mut run, applied) = step(run, move |run| run.propose(proposed)).await?;
+        let (mut run, applied) = run_blocking(run, move |run| run.propose(proposed)).await?;
         let results = commands.iter().zip(new).zip(&applied.outcomes);
         let results = results.map(|((command, new), outcome)| {
             proposal::add_cause(run.ledger(), outcome, answer::result(&command.action, new, outcome))
@@ -130,17 +133,17 @@ impl Session {
         let results = results.collect();
         let mut next = Some(applied);
         while let Some(applied) = next {
-            self.report(&applied.changes).await?;
-            (run, next) = step(run, DryRun::resume).await?;
+            self.send_changes(&applied.changes).await?;
+            (run, next) = run_blocking(run, DryRun::resume).await?;
         }
         self.send(DryRunResponse { results, ..DryRunResponse::default() }).await?;
         Ok(run)
     }
 
-    async fn report(&mut self, changes: &[Change]) -> Result<(), Status> {
+    async fn send_changes(&mut self, changes: &[Change]) -> Result<(), Status> {
         self.changes += changes.len();
         if self.changes > CHANGES_MAX {
-            return Err(exceeds(CHANGES_MAX, "changes"));
+            return Err(limit_error(CHANGES_MAX, "changes"));
         }
         for changes in changes.chunks(ITEMS_PER_MESSAGE) {
             let changes = changes.iter().map(change::message).collect();
@@ -149,13 +152,13 @@ impl Session {
         Ok(())
     }
 
-    async fn declarations(&self, run: DryRun) -> Result<DryRun, Status> {
-        let (run, items) = step(run, |run| export::declarations(run.ledger())).await?;
+    async fn send_declarations(&self, run: DryRun) -> Result<DryRun, Status> {
+        let (run, items) = run_blocking(run, |run| export::list_declarations(run.ledger())).await?;
         let tables = run.ledger().tables();
         let header = v1::Header { revision: tables.clock().revision, ..v1::Header::default() };
         let follows = tables.adoption().map(|row| row.mode.to_string());
         // A final empty part ends the response, and has the header even if there is no item.
-        let parts: Vec<_> = chunks(items.into_iter(), ITEMS_PER_MESSAGE).chain([Vec::new()]).collect();
+        let parts: Vec<_> = split_into_chunks(items.into_iter(), ITEMS_PER_MESSAGE).chain([Vec::new()]).collect();
         for items in parts {
             let more = !items.is_empty();
             let part = v1::DeclarationsResponse { header: Some(header.clone()), items, follows: follows.clone() };
@@ -165,12 +168,12 @@ impl Session {
     }
 
     async fn send(&self, response: DryRunResponse) -> Result<(), Status> {
-        self.sender.send_timeout(response, PATIENCE).await.map_err(|_| idle())
+        self.sender.send_timeout(response, IDLE_TIMEOUT).await.map_err(|_| idle_timeout_error())
     }
 }
 
 /// Runs work on the ledger's copy on the blocking thread pool.
-async fn step<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     mut run: DryRun,
     work: impl FnOnce(&mut DryRun) -> T + Send + 'static,
 ) -> Result<(DryRun, T), Status> {
@@ -181,10 +184,10 @@ async fn step<T: Send + 'static>(
     done.await.map_err(|error| Status::internal(format!("the dry run failed: {error}")))
 }
 
-fn idle() -> Status {
-    Status::aborted(format!("the client was idle for {} s", PATIENCE.as_secs()))
+fn idle_timeout_error() -> Status {
+    Status::aborted(format!("the client was idle for {} s", IDLE_TIMEOUT.as_secs()))
 }
 
-fn exceeds(limit: impl std::fmt::Display, unit: &str) -> Status {
+fn limit_error(limit: impl std::fmt::Display, unit: &str) -> Status {
     status::refused(&format!("a dry run is limited to {limit} {unit}: try fewer objects at a time"))
 }

@@ -9,7 +9,7 @@ use holdfast_statemachine::row::{EgressRow, Holder};
 use holdfast_statemachine::session::{Life, Liveness};
 use holdfast_statemachine::{Ledger, Mode, Name, PoolId, PoolKind};
 
-use super::explain_address::{about, answers, of_address, placement, waits};
+use super::explain_address::{describe_placement, describe_wait, explain_address, new_explanation, node_eligibility};
 use super::views::{self, Unplaced};
 use crate::wire::words::counted;
 use crate::wire::{self, Invalid, Wire};
@@ -21,13 +21,13 @@ const NAMED_MAX: usize = 10;
 
 /// The name to explain, and its kind, which may be empty.
 #[derive(Debug)]
-pub struct Question {
+pub struct ExplainQuery {
     what: String,
     kind: String,
 }
 
-impl Question {
-    pub fn of(what: String, kind: String) -> Result<Question, Invalid> {
+impl ExplainQuery {
+    pub fn new(what: String, kind: String) -> Result<ExplainQuery, Invalid> {
         let kinds =
             ["", "Address", "Pool", "IPPool", "ExternalIPPool", "StatefulSet", "Pod", "Egress", "Node", "Owner"];
         if !kinds.contains(&kind.as_str()) {
@@ -36,88 +36,88 @@ impl Question {
         if kind == "Address" {
             wire::address("what", &what)?;
         }
-        Ok(Question { what, kind })
+        Ok(ExplainQuery { what, kind })
     }
 
     /// Rejects a malformed address, and says how to write it. A name may look like one, so call this only if nothing
     /// was found.
     pub fn check_address(&self) -> Result<(), Invalid> {
         match address::parse(&self.what) {
-            Err(bad) if self.is_of("Address") && bad != BadAddress::NoAddress => {
+            Err(bad) if self.matches_kind("Address") && bad != BadAddress::NoAddress => {
                 Err(Invalid::new("what", &self.what, bad.to_string()))
             }
             _ => Ok(()),
         }
     }
 
-    fn is_of(&self, kind: &str) -> bool {
+    fn matches_kind(&self, kind: &str) -> bool {
         self.kind.is_empty() || self.kind == kind || (self.kind == "Pool" && kind.ends_with("IPPool"))
     }
 
     /// Explains everything that has this name.
-    pub fn answer(&self, ledger: &Ledger) -> Vec<v1::Explanation> {
+    pub fn find_explanations(&self, ledger: &Ledger) -> Vec<v1::Explanation> {
         let mut found = Vec::new();
-        if self.is_of("Address")
+        if self.matches_kind("Address")
             && let Ok(address) = address::parse(&self.what)
         {
-            found.push(of_address(ledger, address));
+            found.push(explain_address(ledger, address));
         }
         let name = Name::from(self.what.as_str());
         for kind in [PoolKind::IpPool, PoolKind::ExternalIpPool] {
-            if self.is_of(&kind.to_message()) {
-                found.extend(of_pool(ledger, &PoolId { kind, name: name.clone() }));
+            if self.matches_kind(&kind.to_message()) {
+                found.extend(explain_pool(ledger, &PoolId { kind, name: name.clone() }));
             }
         }
-        for id in self.namespaced(ledger) {
-            if self.is_of("StatefulSet") {
-                found.extend(ledger.reservations_of(&id).iter().filter_map(|id| of_reservation(ledger, id)));
+        for id in self.candidate_ids(ledger) {
+            if self.matches_kind("StatefulSet") {
+                found.extend(ledger.reservations_of(&id).iter().filter_map(|id| explain_reservation(ledger, id)));
             }
-            if self.is_of("Pod") {
-                found.extend(of_pod(ledger, &id.namespace, &id.name));
+            if self.matches_kind("Pod") {
+                found.extend(explain_pod(ledger, &id.namespace, &id.name));
             }
         }
-        if self.is_of("Egress")
+        if self.matches_kind("Egress")
             && let Some(row) = ledger.tables().egresses().get(&name)
         {
-            found.extend(of_egress(ledger, &name, row));
+            found.extend(explain_egress(ledger, &name, row));
         }
-        if self.is_of("Node") {
-            found.extend(of_node(ledger, &name));
+        if self.matches_kind("Node") {
+            found.extend(explain_node(ledger, &name));
         }
-        if self.is_of("Owner") {
-            found.extend(of_owner(ledger, &name));
+        if self.matches_kind("Owner") {
+            found.extend(explain_owner(ledger, &name));
         }
         // Addresses of other allocators have no index. Finding them scans all grants, so it is the last resort.
         if found.is_empty()
-            && self.is_of("Pod")
+            && self.matches_kind("Pod")
             && ledger.tables().adoption().is_some_and(|row| row.mode == Mode::Antrea)
         {
-            found = self.observed(ledger);
+            found = self.explain_antrea_pods(ledger);
         }
         found
     }
 
     /// Explains the Pods that have addresses from Antrea outside any reservation.
-    fn observed(&self, ledger: &Ledger) -> Vec<v1::Explanation> {
+    fn explain_antrea_pods(&self, ledger: &Ledger) -> Vec<v1::Explanation> {
         let mut pods: BTreeMap<String, Vec<v1::HeldAddress>> = BTreeMap::new();
         for (address, row) in ledger.tables().grants().iter() {
             if let Holder::Observed { owner } = &row.holder
                 && let Some(pod) = owner.strip_prefix("Pod ")
                 && (pod == self.what || pod.split_once('/').is_some_and(|(_, name)| name == self.what))
             {
-                pods.entry(pod.to_owned()).or_default().push(views::held(ledger, address, &row));
+                pods.entry(pod.to_owned()).or_default().push(views::encode_held_address(ledger, address, &row));
             }
         }
         let one = |(pod, addresses): (String, Vec<v1::HeldAddress>)| {
-            let text = format!("holds {}, allocated by Antrea", holds(&addresses));
-            v1::Explanation { addresses, ..about("Pod", &pod, text) }
+            let text = format!("holds {}, allocated by Antrea", format_addresses(&addresses));
+            v1::Explanation { addresses, ..new_explanation("Pod", &pod, text) }
         };
         pods.into_iter().map(one).collect()
     }
 
     /// `NAMESPACE/NAME` names one object. `NAME` alone is looked up in `default` and in every namespace that has a
     /// reservation or a Pod with an address.
-    fn namespaced(&self, ledger: &Ledger) -> Vec<StatefulSetId> {
+    fn candidate_ids(&self, ledger: &Ledger) -> Vec<StatefulSetId> {
         let id = |namespace: &str, name: &str| StatefulSetId { namespace: namespace.into(), name: name.into() };
         if let Some((namespace, name)) = self.what.split_once('/') {
             return vec![id(namespace, name)];
@@ -130,8 +130,8 @@ impl Question {
     }
 }
 
-fn of_pool(ledger: &Ledger, id: &PoolId) -> Option<v1::Explanation> {
-    let shown = views::pool(ledger, id)?;
+fn explain_pool(ledger: &Ledger, id: &PoolId) -> Option<v1::Explanation> {
+    let shown = views::encode_pool(ledger, id)?;
     let tables = ledger.tables();
     let waits_for_it = |set: &&StatefulSetId| tables.reservations().get(*set).is_some_and(|row| row.waiting.is_some());
     let sets = ledger.naming(id).filter(waits_for_it).map(|id| format!("StatefulSet {id}"));
@@ -143,7 +143,7 @@ fn of_pool(ledger: &Ledger, id: &PoolId) -> Option<v1::Explanation> {
     waiters.truncate(NAMED_MAX);
     let mut text = match &shown.waiting {
         None => format!("is {}", shown.state),
-        wait => waits(wait.as_ref()),
+        wait => describe_wait(wait.as_ref()),
     };
     if !waiters.is_empty() {
         let verb = if waiters.len() + more == 1 { "is waiting for it" } else { "are waiting for it" };
@@ -154,18 +154,21 @@ fn of_pool(ledger: &Ledger, id: &PoolId) -> Option<v1::Explanation> {
         text = format!("{text}; it is restricted to Namespaces that match {}", shown.namespaces);
     }
     if let Some(quota) = shown.quota {
-        text =
-            format!("{text}; each Namespace may hold {}{}", counted(quota, "address", "addresses"), shares(ledger, id));
+        text = format!(
+            "{text}; each Namespace may hold {}{}",
+            counted(quota, "address", "addresses"),
+            format_top_namespaces(ledger, id)
+        );
     }
-    let (held, more) = still_held(ledger, id, shown.retired_held);
+    let (held, more) = list_retired_holders(ledger, id, shown.retired_held);
     if !held.is_empty() {
         text = format!("{text}; still held: {}{more}", held.join(", "));
     }
-    Some(v1::Explanation { pools: vec![shown], ..about(&id.kind.to_message(), &id.name, text) })
+    Some(v1::Explanation { pools: vec![shown], ..new_explanation(&id.kind.to_message(), &id.name, text) })
 }
 
 /// Lists the Namespaces that hold the most addresses of a pool: ` (top Namespaces: shop 8, web 3)`.
-fn shares(ledger: &Ledger, id: &PoolId) -> String {
+fn format_top_namespaces(ledger: &Ledger, id: &PoolId) -> String {
     let mut shares: Vec<(&Name, u64)> = ledger.held_by_namespaces(id).collect();
     shares.sort_by_key(|(_, held)| std::cmp::Reverse(*held));
     let named: Vec<String> = shares.iter().take(NAMED_MAX).map(|(name, held)| format!("{name} {held}")).collect();
@@ -173,7 +176,7 @@ fn shares(ledger: &Ledger, id: &PoolId) -> String {
 }
 
 /// Lists the holders in a pool's retired ranges, as `10.0.0.7 by vm`, and says how many more there are.
-fn still_held(ledger: &Ledger, id: &PoolId, total: u64) -> (Vec<String>, String) {
+fn list_retired_holders(ledger: &Ledger, id: &PoolId, total: u64) -> (Vec<String>, String) {
     let tables = ledger.tables();
     let ranges = tables.retired().get(id).into_iter().flat_map(|row| &row.ranges);
     let grants = ranges.flat_map(|range| tables.grants().range(range.first()..=range.last()));
@@ -183,25 +186,25 @@ fn still_held(ledger: &Ledger, id: &PoolId, total: u64) -> (Vec<String>, String)
     (held, if more > 0 { format!(" and {more} more") } else { String::new() })
 }
 
-fn of_reservation(ledger: &Ledger, id: &StatefulSetId) -> Option<v1::Explanation> {
+fn explain_reservation(ledger: &Ledger, id: &StatefulSetId) -> Option<v1::Explanation> {
     let row = ledger.tables().reservations().get(id)?;
-    let shown = views::reservation(ledger, id, row);
+    let shown = views::encode_reservation(ledger, id, row);
     let named = shown.pools.iter().map(|name| PoolId { kind: PoolKind::IpPool, name: name.as_str().into() });
-    let pools = named.filter_map(|id| views::pool(ledger, &id)).collect();
+    let pools = named.filter_map(|id| views::encode_pool(ledger, &id)).collect();
     let former = ledger.holdings(id).iter().filter(|it| it.former).count();
     let mut text =
-        format!("is {}: it holds {}", shown.phase, in_blocks(&shown, u32::try_from(former).unwrap_or(u32::MAX)));
+        format!("is {}: it holds {}", shown.phase, format_blocks(&shown, u32::try_from(former).unwrap_or(u32::MAX)));
     if row.spec.is_some() {
-        text = format!("{text}, and {}", waits(shown.waiting.as_ref()));
+        text = format!("{text}, and {}", describe_wait(shown.waiting.as_ref()));
     }
-    for (state, ordinals) in views::all_kept(ledger, id, row).iter().take(NAMED_MAX) {
+    for (state, ordinals) in views::count_by_retention(ledger, id, row).iter().take(NAMED_MAX) {
         text = format!("{text}; {} {state}", counted(*ordinals, "ordinal is", "ordinals are"));
     }
-    Some(v1::Explanation { pools, ..about("StatefulSet", id, text) })
+    Some(v1::Explanation { pools, ..new_explanation("StatefulSet", id, text) })
 }
 
 /// `4 addresses (10.0.0.10-13) and 1 previous address`. Blocks exclude the previous addresses.
-fn in_blocks(shown: &v1::Reservation, former: u32) -> String {
+fn format_blocks(shown: &v1::Reservation, former: u32) -> String {
     let blocks: Vec<&str> = shown.blocks.iter().map(|block| block.text.as_str()).take(NAMED_MAX).collect();
     let more = match shown.block_count as usize - blocks.len() {
         0 => String::new(),
@@ -219,7 +222,7 @@ fn in_blocks(shown: &v1::Reservation, former: u32) -> String {
     }
 }
 
-fn of_pod(ledger: &Ledger, namespace: &Name, name: &Name) -> Option<v1::Explanation> {
+fn explain_pod(ledger: &Ledger, namespace: &Name, name: &Name) -> Option<v1::Explanation> {
     let (_, uid) = ledger.recorded(&ObjectId::Pod(namespace.clone(), name.clone()))?;
     let mut addresses: BTreeSet<_> = ledger.addresses_of_pod(namespace, name, &uid).into_iter().collect();
     // A bound Pod holds the addresses of its other interfaces itself.
@@ -227,14 +230,14 @@ fn of_pod(ledger: &Ledger, namespace: &Name, name: &Name) -> Option<v1::Explanat
     let mut attachments = addresses.iter().flat_map(|address| ledger.attachments_of(*address));
     let earlier = attachments.find(|(_, row)| row.pod.uid != uid).map(|(id, _)| id.node.clone());
     drop(attachments);
-    let addresses = views::all_held(ledger, addresses);
+    let addresses = views::encode_held_addresses(ledger, addresses);
     let bound = ledger.bound_to(namespace, name).and_then(|(id, held)| Some((id, *held.keys().next()?)));
-    let holds = holds(&addresses);
+    let holds = format_addresses(&addresses);
     let text = match bound {
         Some((id, ordinal)) => {
             let row = ledger.tables().reservations().get(&id);
             let wait = row.and_then(|row| views::reservation_wait(ledger, &id, row));
-            let wait = wait.map(|wait| format!("; the StatefulSet {}", waits(Some(&wait)))).unwrap_or_default();
+            let wait = wait.map(|wait| format!("; the StatefulSet {}", describe_wait(Some(&wait)))).unwrap_or_default();
             let usage = earlier.map_or(format!("uses {holds}"), |node| {
                 format!(
                     "cannot use {holds} until an earlier Pod's attachment on Node {node} ends; if that Node is dead, \
@@ -245,11 +248,11 @@ fn of_pod(ledger: &Ledger, namespace: &Name, name: &Name) -> Option<v1::Explanat
         }
         None => format!("holds {holds}"),
     };
-    Some(v1::Explanation { addresses, ..about("Pod", &format_args!("{namespace}/{name}"), text) })
+    Some(v1::Explanation { addresses, ..new_explanation("Pod", &format_args!("{namespace}/{name}"), text) })
 }
 
 /// `no address`, `10.0.0.7`, `10.0.0.7, fd00::7`.
-fn holds(addresses: &[v1::HeldAddress]) -> String {
+fn format_addresses(addresses: &[v1::HeldAddress]) -> String {
     match addresses.len() {
         0 => "no address".to_owned(),
         1..=4 => addresses.iter().map(|it| it.address.as_str()).collect::<Vec<_>>().join(", "),
@@ -258,15 +261,16 @@ fn holds(addresses: &[v1::HeldAddress]) -> String {
 }
 
 /// Returns `None` if the owner holds no address.
-fn of_owner(ledger: &Ledger, name: &Name) -> Option<v1::Explanation> {
-    let addresses = views::all_held(ledger, ledger.addresses_of_owner(name).into_iter().take(ADDRESSES_MAX));
-    let text = format!("holds {}", holds(&addresses));
-    (!addresses.is_empty()).then(|| v1::Explanation { addresses, ..about("Owner", name, text) })
+fn explain_owner(ledger: &Ledger, name: &Name) -> Option<v1::Explanation> {
+    let addresses =
+        views::encode_held_addresses(ledger, ledger.addresses_of_owner(name).into_iter().take(ADDRESSES_MAX));
+    let text = format!("holds {}", format_addresses(&addresses));
+    (!addresses.is_empty()).then(|| v1::Explanation { addresses, ..new_explanation("Owner", name, text) })
 }
 
 /// One explanation for each address of an Egress.
-fn of_egress(ledger: &Ledger, name: &Name, row: &EgressRow) -> Vec<v1::Explanation> {
-    let shown = views::egress(ledger, name, row, &mut Unplaced::default());
+fn explain_egress(ledger: &Ledger, name: &Name, row: &EgressRow) -> Vec<v1::Explanation> {
+    let shown = views::encode_egress(ledger, name, row, &mut Unplaced::default());
     let one = |(position, it): (usize, &v1::EgressAddress)| {
         let which = match &it.address {
             Some(address) => format!(", address {address},"),
@@ -275,18 +279,18 @@ fn of_egress(ledger: &Ledger, name: &Name, row: &EgressRow) -> Vec<v1::Explanati
         };
         let pool = it.pool.as_ref().map(|pool| PoolId { kind: PoolKind::ExternalIpPool, name: pool.as_str().into() });
         v1::Explanation {
-            text: format!("Egress {name}{which} {}", placement(ledger, it)),
-            pools: pool.and_then(|id| views::pool(ledger, &id)).into_iter().collect(),
-            nodes: row.items[position].granted().map(|address| answers(ledger, address)).unwrap_or_default(),
-            ..about("Egress", name, "")
+            text: format!("Egress {name}{which} {}", describe_placement(ledger, it)),
+            pools: pool.and_then(|id| views::encode_pool(ledger, &id)).into_iter().collect(),
+            nodes: row.items[position].granted().map(|address| node_eligibility(ledger, address)).unwrap_or_default(),
+            ..new_explanation("Egress", name, "")
         }
     };
     shown.addresses.iter().enumerate().map(one).collect()
 }
 
-fn of_node(ledger: &Ledger, name: &Name) -> Option<v1::Explanation> {
-    let shown = views::node(ledger, name, ledger.tables().nodes().get(name)?);
-    let addresses = views::all_held(ledger, ledger.carried(name));
+fn explain_node(ledger: &Ledger, name: &Name) -> Option<v1::Explanation> {
+    let shown = views::encode_node(ledger, name, ledger.tables().nodes().get(name)?);
+    let addresses = views::encode_held_addresses(ledger, ledger.egress_ips_on(name));
     let takes = match (shown.drained, ledger.tables().life(name)?) {
         (true, _) => "; it gets no Egress IPs while it is drained",
         (_, Life::NotReady) => "; it gets no Egress IPs while it is not ready",
@@ -301,5 +305,5 @@ fn of_node(ledger: &Ledger, name: &Name) -> Option<v1::Explanation> {
         let attachments = ledger.tables().attachments_on(name).count() as u64;
         text = format!("{text}; it has an agent and {}", counted(attachments, "attachment", "attachments"));
     }
-    Some(v1::Explanation { addresses, ..about("Node", name, text) })
+    Some(v1::Explanation { addresses, ..new_explanation("Node", name, text) })
 }

@@ -9,34 +9,34 @@ use holdfast_statemachine::row::{CoolingRow, GrantRow, Holder, LostPod};
 use holdfast_statemachine::session::Liveness;
 use holdfast_statemachine::{Ledger, Mode, Name, PoolId, Range, pool_spec};
 
-use super::lost_pods::is_gone;
+use super::lost_pods::is_pod_gone;
 use super::views::{self, Unplaced};
 use crate::wire::words::{interface_of, time};
 
 /// `text` continues a sentence that begins with the object's kind and name.
-pub fn about(kind: &str, name: &impl ToString, text: impl std::fmt::Display) -> v1::Explanation {
+pub fn new_explanation(kind: &str, name: &impl ToString, text: impl std::fmt::Display) -> v1::Explanation {
     let (kind, name) = (kind.to_owned(), name.to_string());
     let text = if kind == "Address" { format!("{name} {text}") } else { format!("{kind} {name} {text}") };
     v1::Explanation { kind, name, text, ..v1::Explanation::default() }
 }
 
 /// `has been waiting since revision 7: no pool has enough IPv4 addresses; ...`.
-pub fn waits(wait: Option<&v1::Wait>) -> String {
+pub fn describe_wait(wait: Option<&v1::Wait>) -> String {
     wait.map_or("is not waiting for anything".to_owned(), |wait| {
         format!("has been waiting since revision {}: {}", wait.since_revision, wait.text)
     })
 }
 
 /// Explains an address, whether it is held or not.
-pub fn of_address(ledger: &Ledger, address: IpAddr) -> v1::Explanation {
+pub fn explain_address(ledger: &Ledger, address: IpAddr) -> v1::Explanation {
     let mut explanation = match ledger.tables().grants().get(&address) {
-        Some(row) => of_held(ledger, address, &row),
-        None => of_free(ledger, address),
+        Some(row) => explain_held_address(ledger, address, &row),
+        None => explain_free_address(ledger, address),
     };
     // An address stays reserved after its pool is deleted: R19.11.
     if explanation.addresses.is_empty()
         && ledger.pool_with(address).is_none()
-        && let Some(users) = users(ledger, address)
+        && let Some(users) = describe_users(ledger, address)
     {
         explanation.text = format!("{}; {users}", explanation.text);
     }
@@ -50,17 +50,17 @@ pub fn of_address(ledger: &Ledger, address: IpAddr) -> v1::Explanation {
     explanation
 }
 
-fn of_held(ledger: &Ledger, address: IpAddr, row: &GrantRow) -> v1::Explanation {
-    let held = views::held(ledger, address, row);
+fn explain_held_address(ledger: &Ledger, address: IpAddr, row: &GrantRow) -> v1::Explanation {
+    let held = views::encode_held_address(ledger, address, row);
     let mut text =
         format!("in {} is held by {} since {}, revision {}", held.pool, row.holder, held.since, held.revision);
     if let Some(pod) = &held.pod {
         text = format!("{text}; its Pod is {pod}");
     }
-    if let Some(kept) = views::kept(ledger, &row.holder) {
+    if let Some(kept) = views::describe_retention(ledger, &row.holder) {
         text = format!("{text}; the ordinal is {kept}");
     }
-    if let Some(users) = users(ledger, address) {
+    if let Some(users) = describe_users(ledger, address) {
         text = format!("{text}; {users}");
     }
     if let Some(why) = ledger.withheld(address) {
@@ -71,15 +71,15 @@ fn of_held(ledger: &Ledger, address: IpAddr, row: &GrantRow) -> v1::Explanation 
         && let Some(egress) = ledger.tables().egresses().get(name)
         && let Some(position) = egress.items.iter().position(|item| item.granted() == Some(address))
     {
-        let shown = views::egress(ledger, name, egress, &mut Unplaced::default());
-        text = format!("{text}; it {}", placement(ledger, &shown.addresses[position]));
-        nodes = answers(ledger, address);
+        let shown = views::encode_egress(ledger, name, egress, &mut Unplaced::default());
+        text = format!("{text}; it {}", describe_placement(ledger, &shown.addresses[position]));
+        nodes = node_eligibility(ledger, address);
     }
-    v1::Explanation { addresses: vec![held], nodes, ..about("Address", &address, text) }
+    v1::Explanation { addresses: vec![held], nodes, ..new_explanation("Address", &address, text) }
 }
 
 /// Names the pool that contains the address, has it in a pending spec, has retired it, or excludes it.
-fn of_free(ledger: &Ledger, address: IpAddr) -> v1::Explanation {
+fn explain_free_address(ledger: &Ledger, address: IpAddr) -> v1::Explanation {
     let tables = ledger.tables();
     let has = |ranges: &[Range]| ranges.iter().any(|range| range.contains(address));
     let mode = tables.adoption().map_or(Mode::Standalone, |row| row.mode);
@@ -89,24 +89,27 @@ fn of_free(ledger: &Ledger, address: IpAddr) -> v1::Explanation {
         waiting.find(|(_, row)| pool_spec::usable_in(mode, &row.wanted).is_ok_and(|ranges| has(&ranges)))
     };
     let retired = || tables.retired().iter().find(|(_, row)| has(&row.ranges));
-    let left_out = || tables.pools().iter().find_map(|(id, row)| Some((id, left_out(&row.wanted, address)?)));
+    let left_out = || tables.pools().iter().find_map(|(id, row)| Some((id, exclusion_reason(&row.wanted, address)?)));
     let (pool, text) = if let Some((pool, _)) = in_force() {
-        (pool, free(ledger, address, pool))
+        (pool, describe_free_address(ledger, address, pool))
     } else if let Some((pool, _)) = wanted() {
-        let wait = views::pool(ledger, pool).and_then(|pool| pool.waiting);
-        (pool, format!("is in no pool yet: it is in the spec of {pool}, which {}", waits(wait.as_ref())))
+        let wait = views::encode_pool(ledger, pool).and_then(|pool| pool.waiting);
+        (pool, format!("is in no pool yet: it is in the spec of {pool}, which {}", describe_wait(wait.as_ref())))
     } else if let Some((pool, _)) = retired() {
         (pool, format!("is free, but {pool} no longer allocates it, because the pool was deleted or changed"))
     } else if let Some((pool, why)) = left_out() {
         (pool, format!("is never allocated by {pool}: {why}"))
     } else {
-        return about("Address", &address, "is in no pool");
+        return new_explanation("Address", &address, "is in no pool");
     };
-    v1::Explanation { pools: views::pool(ledger, pool).into_iter().collect(), ..about("Address", &address, text) }
+    v1::Explanation {
+        pools: views::encode_pool(ledger, pool).into_iter().collect(),
+        ..new_explanation("Address", &address, text)
+    }
 }
 
 /// Why a pool never allocates an address that its spec covers: R2.2 to R2.6, R17.3.
-fn left_out(put: &PutPool, address: IpAddr) -> Option<&'static str> {
+fn exclusion_reason(put: &PutPool, address: IpAddr) -> Option<&'static str> {
     if pool_spec::gateway(put) == Some(address) {
         return Some("it is the gateway");
     }
@@ -122,7 +125,7 @@ fn left_out(put: &PutPool, address: IpAddr) -> Option<&'static str> {
 }
 
 /// Describes any restriction on a pool's free address: withheld, in cool-down, or headroom.
-fn free(ledger: &Ledger, address: IpAddr, pool: &PoolId) -> String {
+fn describe_free_address(ledger: &Ledger, address: IpAddr, pool: &PoolId) -> String {
     let last = "it is allocated to others only when no other address is free";
     let cooling = ledger.tables().cooling().get(&address);
     if let Some(why) = ledger.withheld(address).filter(|_| !cooling.as_ref().is_some_and(CoolingRow::is_closed)) {
@@ -130,7 +133,7 @@ fn free(ledger: &Ledger, address: IpAddr, pool: &PoolId) -> String {
     }
     match cooling {
         Some(CoolingRow { until: None, former, .. }) => {
-            let why = users(ledger, address).unwrap_or_default();
+            let why = describe_users(ledger, address).unwrap_or_default();
             return format!("in {pool} is reserved for its previous holder, {former}, because {why}");
         }
         Some(CoolingRow { until: Some(until), strict: true, former, .. }) => {
@@ -150,9 +153,9 @@ fn free(ledger: &Ledger, address: IpAddr, pool: &PoolId) -> String {
 }
 
 /// Describes the attachments and lost Pods of an address. A released address stays reserved for them: R19.9.
-fn users(ledger: &Ledger, address: IpAddr) -> Option<String> {
+fn describe_users(ledger: &Ledger, address: IpAddr) -> Option<String> {
     let attached = ledger.attachments_of(address).map(|(id, row)| {
-        let ends = if is_gone(ledger, &row.pod) {
+        let ends = if is_pod_gone(ledger, &row.pod) {
             ", and that Pod is deleted or finished; the attachment is released when the Node's agent reports that the \
              sandbox is gone, or when the Node is deleted, out of service or fenced"
         } else {
@@ -160,12 +163,12 @@ fn users(ledger: &Ledger, address: IpAddr) -> Option<String> {
         };
         format!("it is attached to {} since {}{ends}", interface_of(&row.pod, id), time(row.stamp.at))
     });
-    let all: Vec<String> = attached.chain(lost_pods(ledger, address)).collect();
+    let all: Vec<String> = attached.chain(describe_lost_pods(ledger, address)).collect();
     (!all.is_empty()).then(|| all.join("; "))
 }
 
 /// Describes the deleted Pods that may still be using an address, and until when: R19.6.
-fn lost_pods(ledger: &Ledger, address: IpAddr) -> Option<String> {
+fn describe_lost_pods(ledger: &Ledger, address: IpAddr) -> Option<String> {
     let row = ledger.tables().lost().get(&address)?;
     let pod = |it: &LostPod| {
         let node = it.node.as_ref().map_or("an unknown Node".to_owned(), |node| format!("Node {node}"));
@@ -182,7 +185,7 @@ fn lost_pods(ledger: &Ledger, address: IpAddr) -> Option<String> {
 }
 
 /// Describes the Node that an egress IP is assigned to, or why it has none.
-pub fn placement(ledger: &Ledger, it: &v1::EgressAddress) -> String {
+pub fn describe_placement(ledger: &Ledger, it: &v1::EgressAddress) -> String {
     // The ledger has only the assignment, which the agents may not have applied yet.
     let (on, hint) = match ledger.liveness() {
         Liveness::Kubelet => ("on", ""),
@@ -196,12 +199,12 @@ pub fn placement(ledger: &Ledger, it: &v1::EgressAddress) -> String {
             format!("is {on} Node {node} since revision {}{pinned}{stays}{hint}", it.epoch)
         }
         ("Unplaced", None) => format!("has no Node: {}", it.why),
-        _ => waits(it.waiting.as_ref()),
+        _ => describe_wait(it.waiting.as_ref()),
     }
 }
 
 /// Whether each Node is eligible to host an egress IP, and if not, why.
-pub fn answers(ledger: &Ledger, address: IpAddr) -> Vec<v1::NodeAnswer> {
+pub fn node_eligibility(ledger: &Ledger, address: IpAddr) -> Vec<v1::NodeAnswer> {
     let there = ledger.tables().placements().get(&address).map(|row| &row.node);
     let nodes = ledger.explain_address(address).unwrap_or_default().nodes;
     let answer = |(node, why): (Name, Option<Ineligible>)| {

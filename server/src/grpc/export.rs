@@ -12,28 +12,28 @@ use crate::wire::Wire;
 /// JSON items, serialized lazily as they are sent.
 pub type Items = Box<dyn Iterator<Item = String> + Send>;
 
-fn json(value: &impl Serialize) -> String {
+fn to_json(value: &impl Serialize) -> String {
     serde_json::to_string(value).expect("the keys of all maps are texts")
 }
 
 /// Copies all rows atomically, and runs `read` on the same state.
-pub fn rows<T>(store: &Store, read: impl FnOnce(&Ledger) -> T) -> (T, Vec<(Key, Row)>) {
+pub fn copy_rows<T>(store: &Store, read: impl FnOnce(&Ledger) -> T) -> (T, Vec<(Key, Row)>) {
     let (read, tables) = store.read(|ledger| (read(ledger), ledger.tables().clone()));
     (read, tables.rows().collect())
 }
 
 /// Serializes the raw rows, or the pools and Egresses as Kubernetes objects.
-pub fn items(rows: Vec<(Key, Row)>, as_rows: bool, cluster: &str) -> Items {
+pub fn serialize_items(rows: Vec<(Key, Row)>, as_rows: bool, cluster: &str) -> Items {
     if as_rows {
-        return Box::new(rows.into_iter().map(|pair| json(&pair)));
+        return Box::new(rows.into_iter().map(|pair| to_json(&pair)));
     }
     // Use a private ledger, so that the replica's is not blocked.
     let ledger = Ledger::from_rows(rows).expect("the rows of a ledger make one");
-    Box::new(status::list(&ledger, cluster).items.into_iter().map(|object| json(&object)))
+    Box::new(status::list(&ledger, cluster).items.into_iter().map(|object| to_json(&object)))
 }
 
 /// Every declared object.
-pub fn declarations(ledger: &Ledger) -> Vec<v1::Declaration> {
+pub fn list_declarations(ledger: &Ledger) -> Vec<v1::Declaration> {
     let tables = ledger.tables();
     let pools = tables.pools().iter().map(|(id, row)| (Key::Pool(id.clone()), Row::Pool(row.clone())));
     let sets = tables.reservations().iter();
@@ -45,14 +45,14 @@ pub fn declarations(ledger: &Ledger) -> Vec<v1::Declaration> {
     let declaration = |(key, row): (Key, Row)| {
         let (object, uid, source) = row.declaration(&key)?;
         let (object, uid, source) = (Some(object.to_message()), uid.to_string(), source.to_string());
-        Some(v1::Declaration { object, uid, source, digest: digest(tables, &key, &row) })
+        Some(v1::Declaration { object, uid, source, digest: declaration_digest(tables, &key, &row) })
     };
     all.filter_map(declaration).collect()
 }
 
 /// A digest of a row's declared spec, without the state that the ledger derives. Two releases may disagree: then an
 /// object seems to be redeclared, and `apply --prune` does not delete it.
-fn digest(tables: &Tables, key: &Key, row: &Row) -> String {
+fn declaration_digest(tables: &Tables, key: &Key, row: &Row) -> String {
     let declared = match (key, row) {
         (_, Row::Pool(row)) => format!("{:?}", row.wanted),
         (_, Row::Reservation(row)) => format!("{:?}", row.spec),

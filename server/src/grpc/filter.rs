@@ -10,9 +10,9 @@ use holdfast_statemachine::{Event, Name, PoolId};
 use crate::wire::Subject;
 
 /// Whether an event is about a subject: its declaration, its state, or an address of it.
-pub fn concerns(event: &Event, subject: &Subject) -> bool {
-    declares(event, subject)
-        || holders(event).any(|holder| subject.is_holder(holder))
+pub fn matches_subject(event: &Event, subject: &Subject) -> bool {
+    is_declaration_of(event, subject)
+        || holders_of(event).any(|holder| subject.is_holder(holder))
         || match subject {
             Subject::Address(address) => address_of(event) == Some(*address),
             Subject::Pool(..) => pool_of(event).is_some_and(|pool| subject.is_pool(pool)),
@@ -26,7 +26,7 @@ pub fn concerns(event: &Event, subject: &Subject) -> bool {
         }
 }
 
-fn declares(event: &Event, subject: &Subject) -> bool {
+fn is_declaration_of(event: &Event, subject: &Subject) -> bool {
     let (Event::Put(object) | Event::Deleted(object) | Event::Waits { object, .. } | Event::Met { object, .. }) = event
     else {
         return false;
@@ -60,7 +60,7 @@ fn address_of(event: &Event) -> Option<IpAddr> {
 }
 
 /// The current, previous and claimed holders of an event's address.
-fn holders(event: &Event) -> impl Iterator<Item = &Holder> {
+fn holders_of(event: &Event) -> impl Iterator<Item = &Holder> {
     let (one, other) = match event {
         Event::Granted { holder, .. } | Event::Released { holder, .. } => (Some(holder), None),
         Event::Conflict(conflict) => (Some(&conflict.claimed_by), None),

@@ -15,13 +15,13 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::agents::identify;
+use super::agents::authorize_agent;
 use super::status::{invalid, refused, unavailable};
 use crate::auth::{Audit, Caller, Role};
 use crate::wire::Invalid;
 
 /// How long an agent may take to send its `Hello`.
-const HELLO: Duration = Duration::from_secs(5);
+const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// The capacities of the queue to the leader term's task, and of the queue to each agent.
 const EVENTS_MAX: usize = 1_024;
 const ORDERS_MAX: usize = 1_024;
@@ -31,16 +31,16 @@ const WARNINGS_MAX: usize = 8;
 /// The maximum number of BGP sessions shown for a Node. It usually has two.
 const BGP_PEERS_MAX: usize = 64;
 /// How often a replica without a quorum checks whether its term is over.
-const TERM_CHECK: Duration = Duration::from_secs(1);
+const TERM_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The channel to the term's task, while this replica is the leader.
-type Leading = Option<mpsc::Sender<Event>>;
+type TermSender = Option<mpsc::Sender<Event>>;
 
 pub struct GatewayService {
     node: Node,
     /// The gateway, or why this replica has none.
     gateway: Result<Arc<Gateway>, &'static str>,
-    leading: watch::Receiver<Leading>,
+    leading: watch::Receiver<TermSender>,
 }
 
 impl GatewayService {
@@ -55,11 +55,17 @@ impl GatewayService {
             _ => "a replica runs without --egress-gateway",
         });
         let (sender, leading) = watch::channel(None);
-        (GatewayService { node: node.clone(), gateway: served, leading }, Box::pin(lead(node, gateway, sender)))
+        (
+            GatewayService { node: node.clone(), gateway: served, leading },
+            Box::pin(run_leader_terms(node, gateway, sender)),
+        )
     }
 
     /// Sends a query to the term's task, and waits for its response.
-    async fn ask<T>(&self, question: impl FnOnce(oneshot::Sender<Option<T>>) -> Event) -> Result<T, Status> {
+    async fn query_term_task<T>(
+        &self,
+        question: impl FnOnce(oneshot::Sender<Option<T>>) -> Event,
+    ) -> Result<T, Status> {
         if !self.node.read(may_serve_agents) {
             return Err(unavailable("the gateway waits for the import of existing allocations", None));
         }
@@ -70,7 +76,7 @@ impl GatewayService {
     }
 }
 
-async fn lead(node: Node, gateway: Option<Arc<Gateway>>, leading: watch::Sender<Leading>) {
+async fn run_leader_terms(node: Node, gateway: Option<Arc<Gateway>>, leading: watch::Sender<TermSender>) {
     let mut leadership = node.leadership();
     while let Ok(Some(term)) = leadership.wait_for(Option::is_some).await.map(|term| *term) {
         let (sender, events) = mpsc::channel(EVENTS_MAX);
@@ -99,7 +105,7 @@ async fn lead(node: Node, gateway: Option<Arc<Gateway>>, leading: watch::Sender<
                     return;
                 }
                 tokio::select! {
-                    _ = timeout(TERM_CHECK, leadership.changed()) => {}
+                    _ = timeout(TERM_CHECK_INTERVAL, leadership.changed()) => {}
                     _ = has_begun.changed() => {}
                 }
             }
@@ -121,8 +127,8 @@ async fn await_adoption(node: &Node) {
 }
 
 /// Waits until this replica is the leader, then forwards the agent's reports to the term's task.
-async fn relay(
-    mut leading: watch::Receiver<Leading>,
+async fn forward_reports(
+    mut leading: watch::Receiver<TermSender>,
     hello: Hello,
     mut requests: Streaming<v1::SessionRequest>,
     responses: Responses,
@@ -140,7 +146,7 @@ async fn relay(
         };
         let Some(request) = request else { break };
         if let Some(session_request::Request::Report(mut report)) = request.request {
-            sanitise(&mut report);
+            sanitize_report(&mut report);
             term.send(Event::Received { node: node.clone(), stream, report: Some(Box::new(report)) }).await.ok()?;
         }
     }
@@ -148,7 +154,7 @@ async fn relay(
 }
 
 /// Truncates a report's texts and strips control characters, because they may end up in a status.
-fn sanitise(report: &mut v1::NodeReport) {
+fn sanitize_report(report: &mut v1::NodeReport) {
     let mut reasons: Vec<_> =
         report.carried.iter_mut().map(|it| &mut it.obstacle).chain([&mut report.trouble]).collect();
     if let Some(health) = &mut report.health {
@@ -174,14 +180,15 @@ impl gateway_server::Gateway for GatewayService {
         request: Request<Streaming<v1::SessionRequest>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
         let (caller, mut requests) = (Caller::of(request.extensions()), request.into_inner());
-        let hello = match timeout(HELLO, requests.message()).await.unwrap_or(Ok(None))?.and_then(|it| it.request) {
-            Some(session_request::Request::Hello(agent)) => Some(agent),
-            _ => None,
-        };
-        let agent = identify(&caller, hello.as_ref())?;
+        let hello =
+            match timeout(HELLO_TIMEOUT, requests.message()).await.unwrap_or(Ok(None))?.and_then(|it| it.request) {
+                Some(session_request::Request::Hello(agent)) => Some(agent),
+                _ => None,
+            };
+        let agent = authorize_agent(&caller, hello.as_ref())?;
         self.gateway.as_ref().map_err(|why| refused(why))?.note_stream();
         if caller.role != Role::Node {
-            Audit::begin(caller.clone(), "Session", vec![format!("Node {}", agent.node)]).end(["opened"], None);
+            Audit::begin(caller.clone(), "Session", vec![format!("Node {}", agent.node)]).finish(["opened"], None);
         }
         let (responses, unsent) = mpsc::channel(ORDERS_MAX);
         let hello = Hello {
@@ -190,14 +197,17 @@ impl gateway_server::Gateway for GatewayService {
             node_uid: caller.node_uid.clone(),
             is_fresh: self.leading.borrow().is_some(),
         };
-        tokio::spawn(relay(self.leading.clone(), hello, requests, responses));
+        tokio::spawn(forward_reports(self.leading.clone(), hello, requests, responses));
         let responses: Self::SessionStream = Box::pin(ReceiverStream::new(unsent).map_ok(|response| *response));
         Ok(Response::new(responses))
     }
 
     async fn describe(&self, _: Request<v1::DescribeRequest>) -> Result<Response<v1::DescribeResponse>, Status> {
-        let described =
-            if self.gateway.is_ok() { self.ask(Event::Describe).await? } else { v1::DescribeResponse::default() };
+        let described = if self.gateway.is_ok() {
+            self.query_term_task(Event::Describe).await?
+        } else {
+            v1::DescribeResponse::default()
+        };
         Ok(Response::new(described))
     }
 
@@ -218,7 +228,7 @@ impl gateway_server::Gateway for GatewayService {
             Err(_) => None,
         };
         let Some(pod) = selection else { return Ok(Response::new(v1::ExplainPodResponse::default())) };
-        let pod = self.ask(|answer| Event::Explain { pod, destination, answer }).await?;
+        let pod = self.query_term_task(|answer| Event::Explain { pod, destination, answer }).await?;
         Ok(Response::new(v1::ExplainPodResponse { pod: Some(pod) }))
     }
 }

@@ -4,11 +4,11 @@ use std::cmp::Reverse;
 
 use holdfast_api::v1;
 use holdfast_statemachine::row::{Holder, PodRef};
-use holdfast_statemachine::store::{self, Coverage, Edge, Search, Whose, owner_text};
+use holdfast_statemachine::store::{self, Coverage, Edge, Search, SearchKey, owner_text};
 use holdfast_statemachine::{Millis, Name, Revision, Source, Store, StoreError};
 use jiff::Timestamp;
 
-use super::page::Part;
+use super::page::PageRequest;
 use super::views::pod_name;
 use crate::wire::words::{interface_of, time};
 use crate::wire::{Invalid, Subject, answer, change};
@@ -16,15 +16,19 @@ use crate::wire::{Invalid, Subject, answer, change};
 /// The maximum number of trimmed histories in a response.
 const CUTS_MAX: usize = 10;
 /// How far in the future a requested time may be, to allow for the caller's clock skew.
-const AHEAD_MAX: Millis = 60_000;
+const CLOCK_SKEW_MAX: Millis = 60_000;
 
 /// A subject's intervals, newest first, and the history's coverage.
-pub fn intervals(store: &Store, of: &Subject, search: Search) -> Result<(Vec<store::Interval>, Coverage), StoreError> {
-    let find = |whose: Whose<'_>| Ok((store.intervals(whose, search)?, store.history_coverage(whose)?));
+pub fn find_intervals(
+    store: &Store,
+    of: &Subject,
+    search: Search,
+) -> Result<(Vec<store::Interval>, Coverage), StoreError> {
+    let find = |whose: SearchKey<'_>| Ok((store.intervals(whose, search)?, store.history_coverage(whose)?));
     let no_uid = || Name::from("");
     let holder = match of.clone() {
-        Subject::Address(address) => return find(Whose::Address(address)),
-        Subject::Node(node) => return find(Whose::Owner(&format!("node/{node}"))),
+        Subject::Address(address) => return find(SearchKey::Address(address)),
+        Subject::Node(node) => return find(SearchKey::Owner(&format!("node/{node}"))),
         Subject::Owner(name) => Holder::Named { name, uid: no_uid(), source: Source::Api },
         Subject::Egress(name) => Holder::Egress { name },
         Subject::Observed(owner) => Holder::Observed { owner },
@@ -33,24 +37,24 @@ pub fn intervals(store: &Store, of: &Subject, search: Search) -> Result<(Vec<sto
             Holder::Pod { pod, source: Source::Api }
         }
         Subject::Reservation(id, Some(ordinal)) => Holder::Ordinal { id, ordinal, former: false },
-        Subject::Reservation(_, None) | Subject::Pool(..) => return find(Whose::Owner("")),
+        Subject::Reservation(_, None) | Subject::Pool(..) => return find(SearchKey::Owner("")),
     };
-    find(Whose::Owner(&owner_text(&holder)))
+    find(SearchKey::Owner(&owner_text(&holder)))
 }
 
 /// Parses the requested time. `ledger` is the ledger's current time.
-pub fn at(text: &str, ledger: Millis) -> Result<Option<Millis>, Invalid> {
+pub fn parse_query_time(text: &str, ledger: Millis) -> Result<Option<Millis>, Invalid> {
     if text.is_empty() {
         return Ok(None);
     }
     let millis = |at: Timestamp| Millis::try_from(at.as_millisecond()).ok();
     let now = millis(Timestamp::now()).unwrap_or_default().max(ledger);
-    let at = text.parse().ok().and_then(millis).filter(|at| *at <= now + AHEAD_MAX);
+    let at = text.parse().ok().and_then(millis).filter(|at| *at <= now + CLOCK_SKEW_MAX);
     at.map(Some).ok_or_else(|| Invalid::new("at", text, format!("an RFC 3339 time from 1970 until now, {}", time(now))))
 }
 
 /// Converts the history's gaps and cuts to a message. With `at`, only those that affect that time.
-pub fn coverage(it: Coverage, at: Option<Millis>) -> v1::HistoryCoverage {
+pub fn encode_coverage(it: Coverage, at: Option<Millis>) -> v1::HistoryCoverage {
     let gaps = it.gaps.iter().rev().filter(|gap| at.is_none_or(|at| (gap.from..=gap.to).contains(&at)));
     let gaps = gaps.map(|gap| v1::history_coverage::Gap {
         from: time(gap.from),
@@ -72,7 +76,7 @@ pub fn coverage(it: Coverage, at: Option<Millis>) -> v1::HistoryCoverage {
 }
 
 /// Parses the subject, and rejects kinds that have no history.
-pub fn subject(of: v1::Reference) -> Result<Subject, Invalid> {
+pub fn parse_subject(of: v1::Reference) -> Result<Subject, Invalid> {
     let allowed = "Address, StatefulSet with an ordinal, Pod, Egress, Node, Owner, Observed";
     let kind = of.kind.clone();
     match Subject::of(of)? {
@@ -82,26 +86,30 @@ pub fn subject(of: v1::Reference) -> Result<Subject, Invalid> {
 }
 
 /// The page's intervals began before this revision.
-pub fn before(part: &Part) -> Result<Option<Revision>, Invalid> {
+pub fn parse_page_token(part: &PageRequest) -> Result<Option<Revision>, Invalid> {
     match part.after.as_str() {
         "" => Ok(None),
-        token => token.parse().map(Some).map_err(|_| part.bad_token()),
+        token => token.parse().map(Some).map_err(|_| part.invalid_token_error()),
     }
 }
 
 /// An interval with its page token, the revision at which it began. Intervals whose beginning is no longer known come
 /// last, all on one page.
-pub fn item(it: &store::Interval) -> (String, v1::Interval) {
-    let message = v1::Interval { from: it.from.as_ref().map(end), to: it.to.as_ref().map(end), ..what(&it.subject) };
+pub fn encode_page_item(it: &store::Interval) -> (String, v1::Interval) {
+    let message = v1::Interval {
+        from: it.from.as_ref().map(encode_interval_end),
+        to: it.to.as_ref().map(encode_interval_end),
+        ..encode_interval_subject(&it.subject)
+    };
     (it.from.as_ref().map_or(0, |edge| edge.revision).to_string(), message)
 }
 
-fn end(edge: &Edge) -> v1::interval::End {
+fn encode_interval_end(edge: &Edge) -> v1::interval::End {
     let cause = edge.cause.as_ref().map(change::cause).unwrap_or_default();
     v1::interval::End { revision: edge.revision, index: edge.index, at: time(edge.at), cause }
 }
 
-fn what(subject: &store::Subject) -> v1::Interval {
+fn encode_interval_subject(subject: &store::Subject) -> v1::Interval {
     let of = |what: &str, text: String, holder: &Holder| v1::Interval {
         what: what.to_owned(),
         text,

@@ -9,7 +9,7 @@ use holdfast_statemachine::command::StatefulSetId;
 use holdfast_statemachine::row::{EgressItemRow, EgressRow, GrantRow, Holder};
 use holdfast_statemachine::{Ledger, Name, PoolId, PoolKind};
 
-use super::page::{self, Part};
+use super::page::{self, PageRequest};
 use super::views::{self, Unplaced};
 use crate::wire::{Invalid, Subject, Wire, Within};
 
@@ -17,7 +17,7 @@ use crate::wire::{Invalid, Subject, Wire, Within};
 pub type Page<T> = (Vec<T>, String);
 
 /// The key range that starts after `after`, but not below `least`.
-fn behind<K: Ord>(after: Option<K>, least: Option<K>) -> (Bound<K>, Bound<K>) {
+fn range_after<K: Ord>(after: Option<K>, least: Option<K>) -> (Bound<K>, Bound<K>) {
     let first = match (after, least) {
         (Some(after), least) if least.as_ref().is_none_or(|least| after >= *least) => Bound::Excluded(after),
         (_, Some(least)) => Bound::Included(least),
@@ -27,7 +27,7 @@ fn behind<K: Ord>(after: Option<K>, least: Option<K>) -> (Bound<K>, Bound<K>) {
 }
 
 /// Merges two sorted key sequences without duplicates.
-fn union<'a, K: Ord + 'a>(
+fn merge_sorted<'a, K: Ord + 'a>(
     one: impl Iterator<Item = &'a K>,
     other: impl Iterator<Item = &'a K>,
 ) -> impl Iterator<Item = &'a K> {
@@ -44,71 +44,78 @@ fn union<'a, K: Ord + 'a>(
 }
 
 /// Adds the cost of reading a row, which is higher if it is returned.
-fn cost<K, T>(key: K, item: Option<T>) -> (K, usize, Option<T>) {
-    (key, if item.is_some() { page::ITEM } else { 1 }, item)
+fn with_read_cost<K, T>(key: K, item: Option<T>) -> (K, usize, Option<T>) {
+    (key, if item.is_some() { page::ITEM_COST } else { 1 }, item)
 }
 
-fn optional(name: &str) -> Option<Name> {
+fn non_empty_name(name: &str) -> Option<Name> {
     (!name.is_empty()).then(|| Name::from(name))
 }
 
 /// Splits a page token into its two parts.
-fn pair(part: &Part) -> Result<Option<(&str, &str)>, Invalid> {
+fn split_page_token(part: &PageRequest) -> Result<Option<(&str, &str)>, Invalid> {
     if part.after.is_empty() {
         return Ok(None);
     }
-    part.after.split_once('\n').map(Some).ok_or_else(|| part.bad_token())
+    part.after.split_once('\n').map(Some).ok_or_else(|| part.invalid_token_error())
 }
 
 /// Lists pools by kind and name. Empty filters match all.
-pub fn pools(ledger: &Ledger, part: &Part, kind: &str, name: &str) -> Result<Page<v1::Pool>, Invalid> {
+pub fn list_pools(ledger: &Ledger, part: &PageRequest, kind: &str, name: &str) -> Result<Page<v1::Pool>, Invalid> {
     let kind = (!kind.is_empty()).then(|| PoolKind::from_message(kind.to_owned())).transpose().within("kind")?;
-    let after = pair(part)?.map(|(kind, name)| {
-        let kind = PoolKind::from_message(kind.to_owned()).map_err(|_| part.bad_token())?;
+    let after = split_page_token(part)?.map(|(kind, name)| {
+        let kind = PoolKind::from_message(kind.to_owned()).map_err(|_| part.invalid_token_error())?;
         Ok(PoolId { kind, name: Name::from(name) })
     });
     let least = kind.map(|kind| PoolId { kind, name: Name::default() });
-    let rows = behind(after.transpose()?, least);
+    let rows = range_after(after.transpose()?, least);
     let tables = ledger.tables();
-    let ids =
-        union(tables.pools().range(rows.clone()).map(|(id, _)| id), tables.retired().range(rows).map(|(id, _)| id));
+    let ids = merge_sorted(
+        tables.pools().range(rows.clone()).map(|(id, _)| id),
+        tables.retired().range(rows).map(|(id, _)| id),
+    );
     let ids = ids.take_while(|id| kind.is_none_or(|kind| id.kind == kind));
-    let shown =
-        ids.map(|id| cost(id, (name.is_empty() || *id.name == *name).then(|| views::pool(ledger, id)).flatten()));
-    Ok(part.fill_from(shown, |id| format!("{}\n{}", id.kind.to_message(), id.name)))
+    let shown = ids.map(|id| {
+        with_read_cost(id, (name.is_empty() || *id.name == *name).then(|| views::encode_pool(ledger, id)).flatten())
+    });
+    Ok(part.fill_page_from_rows(shown, |id| format!("{}\n{}", id.kind.to_message(), id.name)))
 }
 
 /// Lists reservations by namespace and name. A reservation requested by name includes its ordinals, page by page.
-pub fn reservations(
+pub fn list_reservations(
     ledger: &Ledger,
-    part: &Part,
+    part: &PageRequest,
     namespace: &str,
     name: &str,
 ) -> Result<Page<v1::Reservation>, Invalid> {
     let id = |namespace: &str, name: &str| StatefulSetId { namespace: namespace.into(), name: name.into() };
     if !name.is_empty() {
-        return with_ordinals(ledger, part, &id(namespace, name));
+        return get_reservation_with_ordinals(ledger, part, &id(namespace, name));
     }
-    let after = pair(part)?.map(|(namespace, name)| id(namespace, name));
-    let least = optional(namespace).map(|namespace| StatefulSetId { namespace, name: Name::default() });
-    let rows = ledger.tables().reservations().range(behind(after, least));
+    let after = split_page_token(part)?.map(|(namespace, name)| id(namespace, name));
+    let least = non_empty_name(namespace).map(|namespace| StatefulSetId { namespace, name: Name::default() });
+    let rows = ledger.tables().reservations().range(range_after(after, least));
     let rows = rows.take_while(|(id, _)| namespace.is_empty() || *id.namespace == *namespace);
     let shown = rows.map(|(id, row)| {
-        let shown = views::reservation(ledger, id, row);
+        let shown = views::encode_reservation(ledger, id, row);
         // Converting it reads all its addresses and Pods.
-        (id, page::ITEM + (shown.addresses + shown.pods) as usize, Some(shown))
+        (id, page::ITEM_COST + (shown.addresses + shown.pods) as usize, Some(shown))
     });
-    Ok(part.fill_from(shown, |id| format!("{}\n{}", id.namespace, id.name)))
+    Ok(part.fill_page_from_rows(shown, |id| format!("{}\n{}", id.namespace, id.name)))
 }
 
-fn with_ordinals(ledger: &Ledger, part: &Part, id: &StatefulSetId) -> Result<Page<v1::Reservation>, Invalid> {
+fn get_reservation_with_ordinals(
+    ledger: &Ledger,
+    part: &PageRequest,
+    id: &StatefulSetId,
+) -> Result<Page<v1::Reservation>, Invalid> {
     let Some(row) = ledger.tables().reservations().get(id) else { return Ok(Page::default()) };
     let after: Option<u32> = match part.after.as_str() {
         "" => None,
-        token => Some(token.parse().map_err(|_| part.bad_token())?),
+        token => Some(token.parse().map_err(|_| part.invalid_token_error())?),
     };
     let mut shown = match after {
-        None => views::reservation(ledger, id, row),
+        None => views::encode_reservation(ledger, id, row),
         Some(_) => v1::Reservation {
             namespace: id.namespace.to_string(),
             name: id.name.to_string(),
@@ -116,73 +123,73 @@ fn with_ordinals(ledger: &Ledger, part: &Part, id: &StatefulSetId) -> Result<Pag
         },
     };
     // Read one ordinal more than a page may hold, to learn whether more follow.
-    let part = Part { size: part.size.min(page::ITEMS), after: String::new() };
-    let ordinals = views::ordinals(ledger, (id, row), after, part.size + 1);
-    let (ordinals, next) = part.fill(ordinals.into_iter().map(|it| (it.ordinal.to_string(), it)));
+    let part = PageRequest { size: part.size.min(page::ITEMS_MAX), after: String::new() };
+    let ordinals = views::encode_ordinals(ledger, (id, row), after, part.size + 1);
+    let (ordinals, next) = part.fill_page(ordinals.into_iter().map(|it| (it.ordinal.to_string(), it)));
     shown.ordinals = ordinals;
     Ok((vec![shown], next))
 }
 
 /// Lists Egresses by name, optionally filtered by Node, pool or name.
-pub fn egresses(ledger: &Ledger, part: &Part, request: &v1::ListEgressesRequest) -> Page<v1::Egress> {
+pub fn list_egresses(ledger: &Ledger, part: &PageRequest, request: &v1::ListEgressesRequest) -> Page<v1::Egress> {
     let v1::ListEgressesRequest { node, pool, name, .. } = request;
     let tables = ledger.tables();
     let of_pool = |row: &EgressRow| row.items.iter().any(|item| item.pool.as_deref() == Some(pool));
     let node_of = |item: &EgressItemRow| Some(&tables.placements().get(&item.granted()?)?.node);
     let on_node = |row: &EgressRow| row.items.iter().filter_map(node_of).any(|on| **on == **node);
     let mut unplaced = Unplaced::default();
-    let rows = tables.egresses().range(behind(optional(&part.after), optional(name)));
+    let rows = tables.egresses().range(range_after(non_empty_name(&part.after), non_empty_name(name)));
     let rows = rows.take_while(|(key, _)| name.is_empty() || ***key == **name);
     let shown = rows.map(|(name, row)| {
         let wanted = (pool.is_empty() || of_pool(row)) && (node.is_empty() || on_node(row));
-        cost(name, wanted.then(|| views::egress(ledger, name, row, &mut unplaced)))
+        with_read_cost(name, wanted.then(|| views::encode_egress(ledger, name, row, &mut unplaced)))
     });
-    part.fill_from(shown, ToString::to_string)
+    part.fill_page_from_rows(shown, ToString::to_string)
 }
 
 /// Nodes by name. A Node requested by name includes its egress IPs.
-pub fn nodes(ledger: &Ledger, part: &Part, name: &str) -> Page<v1::Node> {
-    let rows = ledger.tables().nodes().range(behind(optional(&part.after), optional(name)));
+pub fn list_nodes(ledger: &Ledger, part: &PageRequest, name: &str) -> Page<v1::Node> {
+    let rows = ledger.tables().nodes().range(range_after(non_empty_name(&part.after), non_empty_name(name)));
     let rows = rows.take_while(|(key, _)| name.is_empty() || ***key == *name);
     let shown = rows.map(|(key, row)| {
-        let addresses = if name.is_empty() { Vec::new() } else { ledger.carried(key) };
-        let addresses = views::all_held(ledger, addresses);
-        cost(key, Some(v1::Node { addresses, ..views::node(ledger, key, row) }))
+        let addresses = if name.is_empty() { Vec::new() } else { ledger.egress_ips_on(key) };
+        let addresses = views::encode_held_addresses(ledger, addresses);
+        with_read_cost(key, Some(v1::Node { addresses, ..views::encode_node(ledger, key, row) }))
     });
-    part.fill_from(shown, ToString::to_string)
+    part.fill_page_from_rows(shown, ToString::to_string)
 }
 
 /// Lists attachments by Node, container and interface, optionally for one Node. The page token is JSON, because the
 /// ledger accepts any text as a container ID.
-pub fn attachments(ledger: &Ledger, part: &Part, node: &str) -> Result<Page<v1::Attachment>, Invalid> {
+pub fn list_attachments(ledger: &Ledger, part: &PageRequest, node: &str) -> Result<Page<v1::Attachment>, Invalid> {
     let after = (!part.after.is_empty()).then(|| serde_json::from_str::<AttachmentId>(&part.after));
-    let after = after.transpose().map_err(|_| part.bad_token())?;
-    let least = optional(node).map(|node| AttachmentId { node, ..AttachmentId::default() });
-    let rows = ledger.tables().attachments().range(behind(after, least));
+    let after = after.transpose().map_err(|_| part.invalid_token_error())?;
+    let least = non_empty_name(node).map(|node| AttachmentId { node, ..AttachmentId::default() });
+    let rows = ledger.tables().attachments().range(range_after(after, least));
     let rows = rows.take_while(|(id, _)| node.is_empty() || *id.node == *node);
-    let shown = rows.map(|(id, row)| cost(id, Some(views::attachment(id, row))));
-    Ok(part.fill_from(shown, |id| serde_json::to_string(id).expect("an id consists of texts")))
+    let shown = rows.map(|(id, row)| with_read_cost(id, Some(views::encode_attachment(id, row))));
+    Ok(part.fill_page_from_rows(shown, |id| serde_json::to_string(id).expect("an id consists of texts")))
 }
 
 /// Lists the held addresses that match all of these subjects, in ascending order.
-pub fn addresses(ledger: &Ledger, part: &Part, of: &[Subject]) -> Result<Page<v1::HeldAddress>, Invalid> {
+pub fn list_addresses(ledger: &Ledger, part: &PageRequest, of: &[Subject]) -> Result<Page<v1::HeldAddress>, Invalid> {
     let after: Option<IpAddr> =
-        (!part.after.is_empty()).then(|| part.after.parse()).transpose().map_err(|_| part.bad_token())?;
+        (!part.after.is_empty()).then(|| part.after.parse()).transpose().map_err(|_| part.invalid_token_error())?;
     let only = of.iter().find_map(|subject| match subject {
         Subject::Address(address) => Some(*address),
         _ => None,
     });
-    let rows = ledger.tables().grants().range(behind(after, only));
+    let rows = ledger.tables().grants().range(range_after(after, only));
     let rows = rows.take_while(|(address, _)| only.is_none_or(|only| only == *address));
     let shown = rows.map(|(address, row)| {
-        let wanted = of.iter().all(|subject| concerns(ledger, subject, address, &row));
-        cost(address, wanted.then(|| views::held(ledger, address, &row)))
+        let wanted = of.iter().all(|subject| matches_subject(ledger, subject, address, &row));
+        with_read_cost(address, wanted.then(|| views::encode_held_address(ledger, address, &row)))
     });
-    Ok(part.fill_from(shown, ToString::to_string))
+    Ok(part.fill_page_from_rows(shown, ToString::to_string))
 }
 
 /// Whether a subject is this held address, its pool, its holder, the Pod that uses it, or its Node.
-fn concerns(ledger: &Ledger, subject: &Subject, address: IpAddr, row: &GrantRow) -> bool {
+fn matches_subject(ledger: &Ledger, subject: &Subject, address: IpAddr, row: &GrantRow) -> bool {
     match (subject, &row.holder) {
         (Subject::Address(only), _) => *only == address,
         (Subject::Pool(..), _) => subject.is_pool(&row.pool),

@@ -10,10 +10,10 @@ use holdfast_statemachine::row::PodRef;
 use holdfast_statemachine::{Ledger, Store};
 
 /// Attachments read per batch. Each batch blocks applying log entries.
-const ROWS_AT_A_TIME: usize = 256;
+const BATCH_ROWS: usize = 256;
 
 /// Whether the ledger has recorded the end of a Pod that still has an attachment.
-pub fn is_gone(ledger: &Ledger, pod: &PodRef) -> bool {
+pub fn is_pod_gone(ledger: &Ledger, pod: &PodRef) -> bool {
     ledger.recorded(&ObjectId::Pod(pod.namespace.clone(), pod.name.clone())).is_none_or(|(_, uid)| uid != pod.uid)
 }
 
@@ -21,17 +21,21 @@ pub fn is_gone(ledger: &Ledger, pod: &PodRef) -> bool {
 pub fn lost_pod_addresses(store: &Store) -> usize {
     let mut addresses: BTreeSet<IpAddr> = store.read(|ledger| ledger.tables().lost().keys().copied().collect());
     let mut after = Bound::Unbounded;
-    while let Some(last) = store.read(|ledger| add_attached(ledger, after.clone(), &mut addresses)) {
+    while let Some(last) = store.read(|ledger| collect_orphaned_addresses(ledger, after.clone(), &mut addresses)) {
         after = Bound::Excluded(last);
     }
     addresses.len()
 }
 
 /// Scans one batch of attachments, and adds the addresses of those whose Pods are gone. Returns the last ID read.
-fn add_attached(ledger: &Ledger, after: Bound<AttachmentId>, addresses: &mut BTreeSet<IpAddr>) -> Option<AttachmentId> {
+fn collect_orphaned_addresses(
+    ledger: &Ledger,
+    after: Bound<AttachmentId>,
+    addresses: &mut BTreeSet<IpAddr>,
+) -> Option<AttachmentId> {
     let mut last = None;
-    for (id, row) in ledger.tables().attachments().range((after, Bound::Unbounded)).take(ROWS_AT_A_TIME) {
-        if is_gone(ledger, &row.pod) {
+    for (id, row) in ledger.tables().attachments().range((after, Bound::Unbounded)).take(BATCH_ROWS) {
+        if is_pod_gone(ledger, &row.pod) {
             addresses.extend(row.addresses.iter().map(|it| it.address));
         }
         last = Some(id);

@@ -65,11 +65,14 @@ pub use lost_pods::lost_pod_addresses;
 pub use replica::Replica;
 use same_cluster::SameCluster;
 pub use transport::ServeError;
-pub use usage::{Census, Waiters};
+#[doc(hidden)]
+#[deprecated = "use `LedgerStats`"]
+pub use usage::LedgerStats as Census;
+pub use usage::{LedgerStats, Waiters};
 
 /// How long in-flight RPCs may continue after shutdown begins.
 pub const GRACE: Duration = Duration::from_secs(8);
-const READY_CHECK: Duration = Duration::from_secs(1);
+const READY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A server's TLS credentials and access control.
 #[derive(Clone)]
@@ -105,7 +108,7 @@ async fn serve_node(
 ) -> Result<(), ServeError> {
     let peers = node.peer_service();
     let agents = AgentService::new(node.clone(), kubernetes.clone());
-    let (housekeeping, agents) = (agents.housekeeping(), AgentServer::new(agents));
+    let (housekeeping, agents) = (agents.background_task(), AgentServer::new(agents));
     let (bridged, gateway) = kubernetes.as_ref().map(|it| (it.mode, it.gateway.clone())).unzip();
     let threads = gateway.iter().flatten().next().map(|_| Threads::start("gateway", 1)).transpose()?;
     let (gateway, leading) = GatewayService::new(node.clone(), bridged, gateway.flatten());
@@ -147,12 +150,12 @@ async fn serve_replica<R: Replica>(
         .add_service(health_service)
         .add_service(reflection);
     // The guard runs before the tracing layer, so that rejected RPCs create no spans.
-    let routes = crate::traces::traced(more(routes)).into_axum_router();
+    let routes = crate::traces::with_tracing(more(routes)).into_axum_router();
     let routes = Routes::from(match guard {
-        Some(guard) => routes.layer(middleware::from_fn_with_state(guard, crate::auth::guard)),
-        None => routes.layer(middleware::from_fn(crate::auth::unguarded)),
+        Some(guard) => routes.layer(middleware::from_fn_with_state(guard, crate::auth::authorize_request)),
+        None => routes.layer(middleware::from_fn(crate::auth::allow_request)),
     });
-    let answering = transport::serve(routes, listener, security, stopped(stopping.clone()));
+    let answering = transport::serve(routes, listener, security, await_shutdown(stopping.clone()));
     let reporting = tokio::spawn(report_health(replica, health, stopping.clone()));
     let ended = tokio::select! {
         ended = async {
@@ -164,7 +167,7 @@ async fn serve_replica<R: Replica>(
         } => ended,
         // RPCs that outlast the grace period are aborted.
         () = async {
-            stopped(stopping).await;
+            await_shutdown(stopping).await;
             tokio::time::sleep(GRACE).await;
         } => Ok(()),
     };
@@ -172,7 +175,7 @@ async fn serve_replica<R: Replica>(
     ended
 }
 
-async fn stopped(mut stopping: Receiver<bool>) {
+async fn await_shutdown(mut stopping: Receiver<bool>) {
     // An error means that the sender is gone, and with it the server.
     drop(stopping.wait_for(|stopping| *stopping).await);
 }
@@ -183,18 +186,18 @@ async fn report_health<R: Replica>(replica: R, health: HealthReporter, stopping:
     let follow = async {
         let mut serving = false;
         loop {
-            let ready = replica.ready(Instant::now() + READY_CHECK).await.is_ok();
+            let ready = replica.ready(Instant::now() + READY_CHECK_INTERVAL).await.is_ok();
             if ready != serving {
                 set_serving(&health, ready).await;
                 serving = ready;
             }
             // `ready` may return at once, so sleep between checks.
-            tokio::time::sleep(if serving { READY_CHECK } else { READY_CHECK / 10 }).await;
+            tokio::time::sleep(if serving { READY_CHECK_INTERVAL } else { READY_CHECK_INTERVAL / 10 }).await;
         }
     };
     tokio::select! {
         () = follow => {}
-        () = stopped(stopping) => {}
+        () = await_shutdown(stopping) => {}
     }
     set_serving(&health, false).await;
 }

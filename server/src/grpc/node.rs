@@ -11,10 +11,10 @@ use tokio::sync::watch;
 
 use super::replica::Replica;
 
-const SNAPSHOT_CHECK: Duration = Duration::from_millis(20);
+const SNAPSHOT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How often the request for a snapshot is repeated. openraft 0.9.25 drops it while it writes another snapshot, which
 /// may be too old (`SnapshotHandler::trigger_snapshot`).
-const SNAPSHOT_REPEAT: Duration = Duration::from_secs(1);
+const SNAPSHOT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Replica for Node {
     async fn propose(&self, commands: Vec<Command>, deadline: Instant) -> Result<Proposed, ProposeError> {
@@ -78,7 +78,7 @@ impl Replica for Node {
         loop {
             if has_room && Instant::now() >= next_request {
                 self.take_snapshot().await.map_err(|error| MemberError::NotReady { why: error.to_string() })?;
-                next_request = Instant::now() + SNAPSHOT_REPEAT;
+                next_request = Instant::now() + SNAPSHOT_RETRY_INTERVAL;
             }
             let Status { snapshot: taken, name, .. } = Node::status(self).await;
             if let Some(index) = taken.filter(|_| taken >= wanted) {
@@ -92,10 +92,10 @@ impl Replica for Node {
                 let why = format!("{name} failed to write a snapshot: see its logs");
                 return Err(MemberError::Refused { why });
             }
-            if Instant::now() + SNAPSHOT_CHECK >= deadline {
+            if Instant::now() + SNAPSHOT_POLL_INTERVAL >= deadline {
                 return Err(MemberError::Deadline { why: "the snapshot is still being written".to_owned() });
             }
-            tokio::time::sleep(SNAPSHOT_CHECK).await;
+            tokio::time::sleep(SNAPSHOT_POLL_INTERVAL).await;
         }
     }
 

@@ -13,28 +13,31 @@ use crate::wire::{Invalid, Wire, Within, answer};
 /// Commands in one request. A log entry holds slightly more.
 pub const COMMANDS_MAX: usize = 256;
 /// Pending work is polled, because its last entry may change nothing that could be watched.
-const WORK_CHECK: Duration = Duration::from_millis(2);
+const WORK_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Infers the pool kind of grants that name none.
-pub fn fill_in(ledger: &Ledger, request: &mut v1::ProposeRequest) {
+pub fn fill_pool_kinds(ledger: &Ledger, request: &mut v1::ProposeRequest) {
     for command in &mut request.commands {
         if let Some(v1::command::Action::Grant(grant)) = &mut command.action
             && grant.kind.is_empty()
         {
-            grant.kind = kind_of(ledger, &grant.pools).to_message();
+            grant.kind = infer_pool_kind(ledger, &grant.pools).to_message();
         }
     }
 }
 
 /// Adapts commands to the ledger's cluster version.
-pub fn fitted(ledger: &Ledger, commands: Vec<Command>) -> Vec<Command> {
+pub fn fit_to_cluster_version(ledger: &Ledger, commands: Vec<Command>) -> Vec<Command> {
     let version = ledger.tables().clock().rules;
     commands.into_iter().map(|command| Command { action: rules::fitted(command.action, version), ..command }).collect()
 }
 
 /// Rejects allocations before the import has begun. Returns for each command whether it declares a new object.
-pub fn admit(ledger: &Ledger, commands: &[Command], bridged: bool) -> Result<Vec<bool>, Status> {
-    if bridged && ledger.tables().adoption().is_none() && commands.iter().any(|command| chooses(&command.action)) {
+pub fn admit_commands(ledger: &Ledger, commands: &[Command], bridged: bool) -> Result<Vec<bool>, Status> {
+    if bridged
+        && ledger.tables().adoption().is_none()
+        && commands.iter().any(|command| requires_import(&command.action))
+    {
         // Once the import has begun, the ledger itself rejects such commands until it ends.
         return Err(status::refused(
             "the controller is still importing existing allocations from Kubernetes: try again later",
@@ -54,7 +57,7 @@ pub async fn await_earlier_work(replica: &impl Replica, deadline: Instant) {
     // Without a leader, the proposal itself fails.
     if replica.read_index(until).await.is_ok() {
         while replica.store().read(Ledger::next_deadline) == Some(0) && Instant::now() < until {
-            tokio::time::sleep(WORK_CHECK).await;
+            tokio::time::sleep(WORK_POLL_INTERVAL).await;
         }
     }
 }
@@ -73,7 +76,7 @@ pub fn add_cause(
     result
 }
 
-pub fn commands(request: v1::ProposeRequest) -> Result<Vec<Command>, Invalid> {
+pub fn parse_commands(request: v1::ProposeRequest) -> Result<Vec<Command>, Invalid> {
     let number = request.commands.len();
     if number == 0 || number > COMMANDS_MAX {
         return Err(Invalid::new("commands", format!("{number} items"), format!("1 to {COMMANDS_MAX} items")));
@@ -93,7 +96,7 @@ pub fn commands(request: v1::ProposeRequest) -> Result<Vec<Command>, Invalid> {
 }
 
 /// `ExternalIpPool` if one of the names is only that of an ExternalIPPool, else `IpPool`.
-fn kind_of(ledger: &Ledger, names: &[String]) -> PoolKind {
+fn infer_pool_kind(ledger: &Ledger, names: &[String]) -> PoolKind {
     let is =
         |kind, name: &String| ledger.tables().pools().contains_key(&PoolId { kind, name: Name::from(name.as_str()) });
     let external = |name| is(PoolKind::ExternalIpPool, name) && !is(PoolKind::IpPool, name);
@@ -101,6 +104,6 @@ fn kind_of(ledger: &Ledger, names: &[String]) -> PoolKind {
 }
 
 /// Whether an action may allocate an address, or release one of a StatefulSet that is not imported yet.
-fn chooses(action: &Action) -> bool {
+fn requires_import(action: &Action) -> bool {
     matches!(*action.plain(), Action::Reserve(_) | Action::Grant(_) | Action::PutEgress(_) | Action::ReleaseRetained(_))
 }

@@ -34,7 +34,7 @@ pub fn unavailable(why: &(impl ToString + ?Sized), last_known: Option<String>) -
     holdfast_api::status(Reason::NoLeader(NoLeader { last_known }), why.to_string())
 }
 
-pub fn propose(error: &ProposeError) -> Status {
+pub fn from_propose_error(error: &ProposeError) -> Status {
     let text = error.to_string();
     let reason = match error {
         ProposeError::Overloaded { commands, .. } => {
@@ -63,14 +63,14 @@ pub fn propose(error: &ProposeError) -> Status {
 }
 
 /// A read index error. The client may retry on another replica.
-pub fn read(error: &ReadError) -> Status {
+pub fn from_read_error(error: &ReadError) -> Status {
     match error {
         ReadError::Deadline { .. } => holdfast_api::status(Reason::Expired(Expired {}), error.to_string()),
         ReadError::NotReady { .. } | ReadError::Stopping => unavailable(error, None),
     }
 }
 
-pub fn member(error: &MemberError) -> Status {
+pub fn from_member_error(error: &MemberError) -> Status {
     let text = error.to_string();
     let reason = match error {
         MemberError::Unknown { name } => Reason::NotFound(NotFound { kind: "member".to_owned(), name: name.clone() }),
@@ -84,7 +84,7 @@ pub fn member(error: &MemberError) -> Status {
     holdfast_api::status(reason, text)
 }
 
-pub fn store(error: &StoreError) -> Status {
+pub fn from_store_error(error: &StoreError) -> Status {
     match error {
         StoreError::TooOld { after, oldest, .. } => {
             let reason = TooOld { asked: *after, oldest: oldest.saturating_sub(1) };

@@ -19,7 +19,7 @@ use tonic::service::Routes;
 use tonic::transport::{Error, Server};
 
 use super::Security;
-use super::connections::{Connection, incoming};
+use super::connections::{Connection, accept_connections};
 use crate::threads::Threads;
 
 /// Concurrent RPCs on one connection.
@@ -60,13 +60,14 @@ impl AgentThreads {
     }
 
     async fn serve(&self, routes: Routes, connections: UnboundedReceiver<Connection>) -> Result<(), Error> {
-        let routes = routes.into_axum_router().layer(from_fn_with_state(self.calls.handle().clone(), move_call));
-        self.connections.run(answer(routes.into(), connections)).await
+        let routes =
+            routes.into_axum_router().layer(from_fn_with_state(self.calls.handle().clone(), dispatch_to_runtime));
+        self.connections.run(serve_connections(routes.into(), connections)).await
     }
 }
 
 /// Handles every call but a gateway session on this runtime.
-async fn move_call(State(runtime): State<Handle>, request: Request, next: Next) -> Response {
+async fn dispatch_to_runtime(State(runtime): State<Handle>, request: Request, next: Next) -> Response {
     if request.uri().path() == "/holdfast.v1.Gateway/Session" {
         return next.run(request).await;
     }
@@ -91,15 +92,16 @@ pub(super) async fn serve(
         std::future::ready(())
     };
     let accepting = async {
-        incoming(listener, security, runtime, stop).for_each(sort).await;
+        accept_connections(listener, security, runtime, stop).for_each(sort).await;
         Ok(())
     };
     let for_agents =
         async { if let Some(threads) = &threads { threads.serve(routes.clone(), of_agents).await } else { Ok(()) } };
-    Ok(tokio::try_join!(accepting, Box::pin(answer(routes.clone(), of_others)), Box::pin(for_agents)).map(drop)?)
+    Ok(tokio::try_join!(accepting, Box::pin(serve_connections(routes.clone(), of_others)), Box::pin(for_agents))
+        .map(drop)?)
 }
 
-async fn answer(routes: Routes, connections: UnboundedReceiver<Connection>) -> Result<(), Error> {
+async fn serve_connections(routes: Routes, connections: UnboundedReceiver<Connection>) -> Result<(), Error> {
     let connections = UnboundedReceiverStream::new(connections).map(Ok::<_, Infallible>);
     Server::builder()
         .max_concurrent_streams(CALLS_PER_CONNECTION)

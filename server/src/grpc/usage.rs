@@ -14,15 +14,15 @@ use jiff::Timestamp;
 use crate::wire::words::count;
 
 /// Rows read per batch. Each batch blocks applying log entries.
-const ROWS_AT_A_TIME: usize = 256;
+const BATCH_ROWS: usize = 256;
 /// The threshold for a nearly full pool. The corresponding alert uses the same number.
-const NEARLY_FULL: u128 = 90;
+const HIGH_USAGE_PERCENT: u128 = 90;
 /// The maximum number of pools in a summary.
 const NAMED_MAX: usize = 5;
 
 /// Usage statistics of a ledger. Entries are applied during collection, so they may span several revisions.
 #[derive(Debug)]
-pub struct Census {
+pub struct LedgerStats {
     /// The pools, the fullest first.
     pub pools: Vec<(PoolId, Usage)>,
     /// The Nodes with their egress IP count and capacity, highest count first.
@@ -47,32 +47,32 @@ pub struct Waiters {
 impl Waiters {
     /// `since` has the revision at which each began to wait.
     fn new(store: &Store, kind: &'static str, since: &[Revision]) -> Waiters {
-        let longest = since.iter().min().and_then(|first| age(store, *first)).unwrap_or_default();
+        let longest = since.iter().min().and_then(|first| revision_age(store, *first)).unwrap_or_default();
         Waiters { kind, count: since.len() as u64, longest }
     }
 }
 
-impl Census {
+impl LedgerStats {
     /// Collects the statistics. This may block on disk reads.
-    pub fn of(store: &Store) -> Census {
+    pub fn of(store: &Store) -> LedgerStats {
         let (mut pools, mut nodes) = (Vec::new(), Vec::new());
         let [mut of_pools, mut of_reservations, mut of_egresses]: [Vec<Revision>; 3] = Default::default();
-        let mut homeless = BTreeMap::new();
-        in_parts(store, Tables::pools, |ledger, id, row| {
+        let mut unassigned = BTreeMap::new();
+        visit_in_batches(store, Tables::pools, |ledger, id, row| {
             pools.push((id.clone(), ledger.usage(id).unwrap_or_default()));
             of_pools.extend(row.waiting.as_ref().map(|(since, _)| *since));
         });
-        in_parts(store, Tables::nodes, |ledger, name, _| {
+        visit_in_batches(store, Tables::nodes, |ledger, name, _| {
             nodes.push((name.clone(), ledger.load(name).unwrap_or_default()));
         });
-        in_parts(store, Tables::reservations, |_, _, row| {
+        visit_in_batches(store, Tables::reservations, |_, _, row| {
             of_reservations.extend(row.waiting.as_ref().map(|(since, _)| *since));
         });
-        in_parts(store, Tables::egresses, |ledger, _, row| {
+        visit_in_batches(store, Tables::egresses, |ledger, _, row| {
             for item in &row.items {
                 of_egresses.extend(item.waiting.as_ref().map(|(since, _)| *since));
                 if let Some(address) = item.granted().filter(|it| !ledger.tables().placements().contains_key(it)) {
-                    homeless.entry(item.pool.clone()).or_insert((address, 0_u64)).1 += 1;
+                    unassigned.entry(item.pool.clone()).or_insert((address, 0_u64)).1 += 1;
                 }
             }
         });
@@ -80,12 +80,12 @@ impl Census {
         nodes.sort_by_key(|(_, (carried, _))| std::cmp::Reverse(*carried));
         let waiting = [("pool", of_pools), ("reservation", of_reservations), ("egress", of_egresses)];
         let waiting = waiting.map(|(kind, since)| Waiters::new(store, kind, &since));
-        Census { pools, nodes, waiting, unplaced: by_reason(store, homeless.into_values()) }
+        LedgerStats { pools, nodes, waiting, unplaced: count_unplaced_by_reason(store, unassigned.into_values()) }
     }
 
     /// The summary for `holdfast status`.
     pub fn summary(&self) -> v1::LedgerSummary {
-        let nearly_full = self.pools.iter().take_while(|(_, usage)| percent_used(usage) >= NEARLY_FULL);
+        let nearly_full = self.pools.iter().take_while(|(_, usage)| percent_used(usage) >= HIGH_USAGE_PERCENT);
         let pool = |(id, usage): &(PoolId, Usage)| v1::PoolFill {
             pool: id.to_string(),
             total: count(usage.total),
@@ -113,7 +113,7 @@ fn percent_used(usage: &Usage) -> u128 {
 }
 
 /// The age of a revision, or of the oldest retained one if it has been trimmed.
-fn age(store: &Store, revision: Revision) -> Option<Duration> {
+fn revision_age(store: &Store, revision: Revision) -> Option<Duration> {
     let kept = revision.max(store.history_extent().first);
     let at = store.changes(kept.saturating_sub(1), 1).ok()?.first()?.at;
     let now = u64::try_from(Timestamp::now().as_millisecond()).ok()?;
@@ -122,11 +122,11 @@ fn age(store: &Store, revision: Revision) -> Option<Duration> {
 
 /// `pools` has, for each pool, one unassigned egress IP and the number of them. An explanation scans every Node, and is
 /// the same for all IPs of one pool (R11.1).
-fn by_reason(store: &Store, pools: impl Iterator<Item = (IpAddr, u64)>) -> BTreeMap<&'static str, u64> {
-    let mut counts = BTreeMap::from(reasons(&Explanation::default()).map(|(reason, _)| (reason, 0)));
+fn count_unplaced_by_reason(store: &Store, pools: impl Iterator<Item = (IpAddr, u64)>) -> BTreeMap<&'static str, u64> {
+    let mut counts = BTreeMap::from(unplaced_reasons(&Explanation::default()).map(|(reason, _)| (reason, 0)));
     for (address, count) in pools {
         let explanation = store.read(|ledger| ledger.explain_address(address)).unwrap_or_default();
-        if let Some((reason, _)) = reasons(&explanation).into_iter().find(|(_, holds)| *holds) {
+        if let Some((reason, _)) = unplaced_reasons(&explanation).into_iter().find(|(_, holds)| *holds) {
             *counts.entry(reason).or_default() += count;
         }
     }
@@ -134,7 +134,7 @@ fn by_reason(store: &Store, pools: impl Iterator<Item = (IpAddr, u64)>) -> BTree
 }
 
 /// Each reason, and whether it applies. The first that does is the last check of R11.1 that any Node reaches.
-fn reasons(nodes: &Explanation) -> [(&'static str, bool); 9] {
+fn unplaced_reasons(nodes: &Explanation) -> [(&'static str, bool); 9] {
     [
         ("NotChosen", nodes.eligible > 0),
         ("AtCapacity", nodes.at_capacity > 0),
@@ -148,8 +148,8 @@ fn reasons(nodes: &Explanation) -> [(&'static str, bool); 9] {
     ]
 }
 
-/// Visits each row of a table, in batches of [`ROWS_AT_A_TIME`].
-fn in_parts<K: Ord + Clone, R>(
+/// Visits each row of a table, in batches of [`BATCH_ROWS`].
+fn visit_in_batches<K: Ord + Clone, R>(
     store: &Store,
     table: impl Fn(&Tables) -> &BTreeMap<K, R>,
     mut visit: impl FnMut(&Ledger, &K, &R),
@@ -158,7 +158,7 @@ fn in_parts<K: Ord + Clone, R>(
     loop {
         let last = store.read(|ledger| {
             let mut last = None;
-            for (key, row) in table(ledger.tables()).range((after.clone(), Bound::Unbounded)).take(ROWS_AT_A_TIME) {
+            for (key, row) in table(ledger.tables()).range((after.clone(), Bound::Unbounded)).take(BATCH_ROWS) {
                 visit(ledger, key, row);
                 last = Some(key);
             }

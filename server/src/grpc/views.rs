@@ -24,10 +24,10 @@ use crate::wire::words::{count, counted, retention, time};
 /// The maximum number of blocks listed for a reservation.
 const BLOCKS_MAX: usize = 1_000;
 /// Why an address is on a Node that is not ready.
-const STAYS: &str = "not moved: its Node is not ready, but neither are most other Nodes";
+const NOT_MOVED_REASON: &str = "not moved: its Node is not ready, but neither are most other Nodes";
 
 /// Returns `None` if the pool is neither declared nor retired.
-pub fn pool(ledger: &Ledger, id: &PoolId) -> Option<v1::Pool> {
+pub fn encode_pool(ledger: &Ledger, id: &PoolId) -> Option<v1::Pool> {
     let tables = ledger.tables();
     let (declared, retired) = (tables.pools().get(id), tables.retired().get(id));
     let ranges = declared.map(|row| &row.ranges).or(retired.map(|row| &row.ranges))?;
@@ -91,7 +91,7 @@ fn item_wait(ledger: &Ledger, egress: &Name, position: u32, row: &EgressItemRow)
     Some(wait(*since, &[ledger.item_waiting(egress, position).unwrap_or_else(|| recorded.clone())]))
 }
 
-pub fn held(ledger: &Ledger, address: IpAddr, row: &GrantRow) -> v1::HeldAddress {
+pub fn encode_held_address(ledger: &Ledger, address: IpAddr, row: &GrantRow) -> v1::HeldAddress {
     let tables = ledger.tables();
     let bound = match &row.holder {
         Holder::Ordinal { id, ordinal, .. } => tables.ordinals().get(&(id.clone(), *ordinal)),
@@ -104,7 +104,7 @@ pub fn held(ledger: &Ledger, address: IpAddr, row: &GrantRow) -> v1::HeldAddress
         holder: Some(holder(&row.holder)),
         revision: row.stamp.revision,
         since: time(row.stamp.at),
-        pod: bound.as_ref().and_then(pod),
+        pod: bound.as_ref().and_then(bound_pod_name),
         node: placement.map(|row| row.node.to_string()),
         epoch: placement.map(|row| row.stamp.revision),
         pinned: placement.is_some_and(|row| row.pinned),
@@ -112,13 +112,16 @@ pub fn held(ledger: &Ledger, address: IpAddr, row: &GrantRow) -> v1::HeldAddress
 }
 
 /// Skips the addresses that are not held.
-pub fn all_held(ledger: &Ledger, addresses: impl IntoIterator<Item = IpAddr>) -> Vec<v1::HeldAddress> {
+pub fn encode_held_addresses(ledger: &Ledger, addresses: impl IntoIterator<Item = IpAddr>) -> Vec<v1::HeldAddress> {
     let grants = ledger.tables().grants();
-    addresses.into_iter().filter_map(|address| Some(held(ledger, address, &grants.get(&address)?))).collect()
+    addresses
+        .into_iter()
+        .filter_map(|address| Some(encode_held_address(ledger, address, &grants.get(&address)?)))
+        .collect()
 }
 
 /// The Pod bound to an ordinal.
-fn pod(row: &OrdinalRow) -> Option<String> {
+fn bound_pod_name(row: &OrdinalRow) -> Option<String> {
     row.pod.as_ref().map(|bound| pod_name(&bound.pod))
 }
 
@@ -128,25 +131,25 @@ pub fn pod_name(pod: &PodRef) -> String {
 }
 
 /// A reservation without its ordinals.
-pub fn reservation(ledger: &Ledger, id: &StatefulSetId, row: &ReservationRow) -> v1::Reservation {
+pub fn encode_reservation(ledger: &Ledger, id: &StatefulSetId, row: &ReservationRow) -> v1::Reservation {
     let holdings = ledger.holdings(id);
     let pods = ordinal_rows(ledger, id, None).filter(|(_, row)| row.pod.is_some()).count();
-    let (retained, retained_until) = retained(ledger, id, row);
+    let (retained, retained_until) = count_retained_ordinals(ledger, id, row);
     let blocks = blocks(&holdings);
-    let block_count = number(blocks.len());
+    let block_count = saturating_u32(blocks.len());
     let spec = row.spec.as_ref();
     v1::Reservation {
         namespace: id.namespace.to_string(),
         name: id.name.to_string(),
-        phase: phase(row, &holdings).to_owned(),
-        remaining: row.pending.map_or(0, |pending| remaining(ledger, id, row, pending, &holdings)),
+        phase: reservation_phase(row, &holdings).to_owned(),
+        remaining: row.pending.map_or(0, |pending| count_pending_ordinals(ledger, id, row, pending, &holdings)),
         source: row.source.to_string(),
         start: spec.map(|spec| spec.start),
         replicas: spec.map(|spec| spec.replicas),
         pools: spec.map(|spec| spec.pools.to_message()).unwrap_or_default(),
-        addresses: number(holdings.len()),
-        pods: number(pods),
-        blocks: blocks.iter().take(BLOCKS_MAX).map(block).collect(),
+        addresses: saturating_u32(holdings.len()),
+        pods: saturating_u32(pods),
+        blocks: blocks.iter().take(BLOCKS_MAX).map(encode_block).collect(),
         block_count,
         headroom: ledger.headroom(id).into_iter().map(Range::brief).collect(),
         waiting: reservation_wait(ledger, id, row),
@@ -157,17 +160,23 @@ pub fn reservation(ledger: &Ledger, id: &StatefulSetId, row: &ReservationRow) ->
 }
 
 /// Counts the ordinals that are neither wanted nor have a Pod, and returns when the last of them expires.
-fn retained(ledger: &Ledger, id: &StatefulSetId, row: &ReservationRow) -> (u32, Option<String>) {
-    let wanted = wanted(row);
+fn count_retained_ordinals(ledger: &Ledger, id: &StatefulSetId, row: &ReservationRow) -> (u32, Option<String>) {
+    let wanted = wanted_ordinals(row);
     let rows = ordinal_rows(ledger, id, None).filter(|(ordinal, row)| row.pod.is_none() && !wanted.contains(ordinal));
     let ends: Vec<Option<u64>> = rows.map(|(_, row)| row.retained.map(|retained| retained.until)).collect();
     let last = ends.iter().copied().collect::<Option<Vec<u64>>>().and_then(|ends| ends.into_iter().max());
-    (number(ends.len()), last.map(time))
+    (saturating_u32(ends.len()), last.map(time))
 }
 
 /// Counts the ordinals that the next entries still reconcile: those that hold an address or have a row, and the wanted
 /// ones if their addresses are still to be allocated.
-fn remaining(ledger: &Ledger, id: &StatefulSetId, row: &ReservationRow, pending: Pending, holdings: &[Holding]) -> u32 {
+fn count_pending_ordinals(
+    ledger: &Ledger,
+    id: &StatefulSetId,
+    row: &ReservationRow,
+    pending: Pending,
+    holdings: &[Holding],
+) -> u32 {
     let next = pending.next;
     let first = holdings.partition_point(|it| it.ordinal < next);
     let mut left: BTreeSet<u32> = holdings[first..].iter().map(|it| it.ordinal).collect();
@@ -175,10 +184,10 @@ fn remaining(ledger: &Ledger, id: &StatefulSetId, row: &ReservationRow, pending:
     let spec = row.spec.as_ref().filter(|spec| pending.plan && !spec.pools.is_empty());
     let wanted = spec.map_or(0..0, |spec| spec.start..spec.start.saturating_add(spec.replicas));
     left.retain(|ordinal| !wanted.contains(ordinal));
-    number(left.len() + wanted.len())
+    saturating_u32(left.len() + wanted.len())
 }
 
-fn phase(row: &ReservationRow, holdings: &[Holding]) -> &'static str {
+fn reservation_phase(row: &ReservationRow, holdings: &[Holding]) -> &'static str {
     if row.pending.is_some() {
         return "Progressing";
     }
@@ -190,7 +199,7 @@ fn phase(row: &ReservationRow, holdings: &[Holding]) -> &'static str {
     }
 }
 
-fn block(block: &Block) -> v1::Block {
+fn encode_block(block: &Block) -> v1::Block {
     v1::Block {
         text: block.range.brief(),
         pool: block.pool.name.to_string(),
@@ -214,7 +223,7 @@ fn ordinal_rows<'a>(
     rows.map(|((_, ordinal), row)| (ordinal, row))
 }
 
-fn wanted(row: &ReservationRow) -> std::ops::Range<u32> {
+fn wanted_ordinals(row: &ReservationRow) -> std::ops::Range<u32> {
     row.spec.as_ref().map_or(0..0, |spec| spec.start..spec.start.saturating_add(spec.replicas))
 }
 
@@ -235,16 +244,16 @@ fn ordinal_state(row: Option<&OrdinalRow>, wanted: bool) -> String {
 }
 
 /// Describes how long the holding ordinal retains its address. `None` if it is wanted, or if the holder is no ordinal.
-pub fn kept(ledger: &Ledger, holder: &Holder) -> Option<String> {
+pub fn describe_retention(ledger: &Ledger, holder: &Holder) -> Option<String> {
     let Holder::Ordinal { id, ordinal, .. } = holder else { return None };
     let reservation = ledger.tables().reservations().get(id)?;
     let state = ordinal_state(ledger.tables().ordinals().get(&(id.clone(), *ordinal)).as_ref(), false);
-    (!wanted(reservation).contains(ordinal)).then_some(state)
+    (!wanted_ordinals(reservation).contains(ordinal)).then_some(state)
 }
 
 /// Counts the remaining unwanted ordinals, by how long they retain their addresses.
-pub fn all_kept(ledger: &Ledger, id: &StatefulSetId, row: &ReservationRow) -> BTreeMap<String, u32> {
-    let wanted = wanted(row);
+pub fn count_by_retention(ledger: &Ledger, id: &StatefulSetId, row: &ReservationRow) -> BTreeMap<String, u32> {
+    let wanted = wanted_ordinals(row);
     let mut kept = BTreeMap::new();
     for (_, row) in ordinal_rows(ledger, id, None).filter(|(ordinal, _)| !wanted.contains(ordinal)) {
         *kept.entry(ordinal_state(Some(&row), false)).or_default() += 1;
@@ -253,7 +262,7 @@ pub fn all_kept(ledger: &Ledger, id: &StatefulSetId, row: &ReservationRow) -> BT
 }
 
 /// Lists up to `limit` ordinals after `after` that are wanted, hold an address or have a Pod.
-pub fn ordinals(
+pub fn encode_ordinals(
     ledger: &Ledger,
     (id, row): (&StatefulSetId, &ReservationRow),
     after: Option<u32>,
@@ -262,7 +271,7 @@ pub fn ordinals(
     let behind = after.map_or(Some(0), |after| after.checked_add(1));
     let Some(behind) = behind else { return Vec::new() };
     let holdings = ledger.holdings_from(id, behind, limit);
-    let wanted = wanted(row);
+    let wanted = wanted_ordinals(row);
     let mut listed: BTreeSet<u32> = (wanted.start.max(behind)..wanted.end).take(limit).collect();
     listed.extend(holdings.iter().map(|it| it.ordinal));
     listed.extend(ordinal_rows(ledger, id, after).map(|(ordinal, _)| ordinal).take(limit));
@@ -275,8 +284,8 @@ pub fn ordinals(
         let wanted = wanted.contains(&ordinal);
         let retained_until = row.and_then(|row| row.retained).map(|retained| time(retained.until));
         let state = ordinal_state(row, wanted);
-        let addresses = all_held(ledger, held.into_iter().map(|it| it.address));
-        v1::Ordinal { ordinal, wanted, addresses, pod: row.and_then(pod), state, retained_until }
+        let addresses = encode_held_addresses(ledger, held.into_iter().map(|it| it.address));
+        v1::Ordinal { ordinal, wanted, addresses, pod: row.and_then(bound_pod_name), state, retained_until }
     };
     listed.into_iter().take(limit).map(one).collect()
 }
@@ -287,14 +296,14 @@ pub struct Unplaced(BTreeMap<Name, String>);
 
 impl Unplaced {
     /// `1 NotReady, 4 SelectorMismatch`.
-    fn why(&mut self, ledger: &Ledger, pool: &Name, address: IpAddr) -> String {
-        let count = || unplaced(&ledger.explain_address(address).unwrap_or_default());
+    fn reason_for(&mut self, ledger: &Ledger, pool: &Name, address: IpAddr) -> String {
+        let count = || format_ineligible_counts(&ledger.explain_address(address).unwrap_or_default());
         self.0.entry(pool.clone()).or_insert_with(count).clone()
     }
 }
 
 /// Says how many Nodes fail each eligibility check for an unassigned egress IP.
-pub fn unplaced(nodes: &Explanation) -> String {
+pub fn format_ineligible_counts(nodes: &Explanation) -> String {
     let counts = [
         (nodes.not_ready, "NotReady"),
         (nodes.no_agent, "NoAgent"),
@@ -309,17 +318,19 @@ pub fn unplaced(nodes: &Explanation) -> String {
     if nodes.nodes.is_empty() { "no Nodes exist".to_owned() } else { counts.collect::<Vec<_>>().join(", ") }
 }
 
-pub fn egress(ledger: &Ledger, name: &Name, row: &EgressRow, unplaced: &mut Unplaced) -> v1::Egress {
+pub fn encode_egress(ledger: &Ledger, name: &Name, row: &EgressRow, unplaced: &mut Unplaced) -> v1::Egress {
     let items = row.items.iter().zip(0..);
     v1::Egress {
         name: name.to_string(),
         source: row.source.to_string(),
-        addresses: items.map(|(item, position)| egress_address(ledger, (name, position), item, unplaced)).collect(),
+        addresses: items
+            .map(|(item, position)| encode_egress_address(ledger, (name, position), item, unplaced))
+            .collect(),
         annotations: to_owned_keys(egress_annotations(ledger.tables(), name)),
     }
 }
 
-fn egress_address(
+fn encode_egress_address(
     ledger: &Ledger,
     (egress, position): (&Name, u32),
     item: &EgressItemRow,
@@ -334,10 +345,11 @@ fn egress_address(
     let (state, why) = match (&item.pool, granted, placement) {
         (None, ..) => ("Static", String::new()),
         (_, None, _) => ("Waiting", waiting.as_ref().map(|wait| wait.text.clone()).unwrap_or_default()),
-        (Some(pool), Some(address), None) => ("Unplaced", unplaced.why(ledger, pool, address)),
-        (.., Some(row)) => {
-            (if row.pinned { "Pinned" } else { "Placed" }, if stays { STAYS.to_owned() } else { String::new() })
-        }
+        (Some(pool), Some(address), None) => ("Unplaced", unplaced.reason_for(ledger, pool, address)),
+        (.., Some(row)) => (
+            if row.pinned { "Pinned" } else { "Placed" },
+            if stays { NOT_MOVED_REASON.to_owned() } else { String::new() },
+        ),
     };
     v1::EgressAddress {
         pool: item.pool.to_message(),
@@ -354,7 +366,7 @@ fn egress_address(
 }
 
 /// A Node with its egress IP count, but without the list of IPs.
-pub fn node(ledger: &Ledger, name: &Name, row: &NodeRow) -> v1::Node {
+pub fn encode_node(ledger: &Ledger, name: &Name, row: &NodeRow) -> v1::Node {
     let (carried, capacity) = ledger.load(name).unwrap_or_default();
     let ready = if row.ready { "Ready" } else { "NotReady" };
     v1::Node {
@@ -371,7 +383,7 @@ pub fn node(ledger: &Ledger, name: &Name, row: &NodeRow) -> v1::Node {
     }
 }
 
-pub fn attachment(id: &AttachmentId, row: &AttachmentRow) -> v1::Attachment {
+pub fn encode_attachment(id: &AttachmentId, row: &AttachmentRow) -> v1::Attachment {
     v1::Attachment {
         node: id.node.to_string(),
         container: container_id(&id.container).to_owned(),
@@ -384,6 +396,6 @@ pub fn attachment(id: &AttachmentId, row: &AttachmentRow) -> v1::Attachment {
     }
 }
 
-fn number(count: usize) -> u32 {
+fn saturating_u32(count: usize) -> u32 {
     u32::try_from(count).unwrap_or(u32::MAX)
 }

@@ -9,22 +9,22 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::filter::concerns;
-use super::page::chunks;
+use super::filter::matches_subject;
+use super::page::split_into_chunks;
 use super::{disk_reads, status};
 use crate::wire::{Subject, change};
 
 /// Changes read per batch.
-const READ: usize = 1_000;
+const BATCH_CHANGES: usize = 1_000;
 /// Messages buffered for a slow client. No more changes are read until it receives one.
-const AHEAD: usize = 4;
+const BUFFERED_MESSAGES: usize = 4;
 
 /// The change feed of one watch, with its filter.
 pub struct Feed {
     store: Arc<Store>,
     revision: watch::Receiver<Revision>,
     stopping: watch::Receiver<bool>,
-    of: Vec<Subject>,
+    subjects: Vec<Subject>,
 }
 
 impl Feed {
@@ -35,7 +35,7 @@ impl Feed {
         stopping: watch::Receiver<bool>,
         of: Vec<Subject>,
     ) -> Feed {
-        Feed { store, revision, stopping, of }
+        Feed { store, revision, stopping, subjects: of }
     }
 
     /// Starts the watch after a revision. The first message is sent at once, so that the client learns its position.
@@ -44,8 +44,8 @@ impl Feed {
         after: Revision,
         permit: OwnedSemaphorePermit,
     ) -> Result<impl Stream<Item = Result<v1::WatchResponse, Status>> + use<>, Status> {
-        let first = self.read(after).await?;
-        let (sender, receiver) = mpsc::channel(AHEAD);
+        let first = self.read_changes(after).await?;
+        let (sender, receiver) = mpsc::channel(BUFFERED_MESSAGES);
         tokio::spawn(async move {
             let _held = permit;
             if let Err(ended) = self.run(after, first, &sender).await {
@@ -64,9 +64,9 @@ impl Feed {
     ) -> Result<(), Status> {
         let mut sent = false;
         loop {
-            let full = changes.len() == READ;
+            let full = changes.len() == BATCH_CHANGES;
             after = changes.last().map_or(after, |change| change.revision);
-            for message in self.part(after, &changes, sent) {
+            for message in self.build_messages(after, &changes, sent) {
                 sent = true;
                 if sender.send(Ok(message)).await.is_err() {
                     return Ok(());
@@ -85,17 +85,18 @@ impl Feed {
                     }
                 }
             }
-            changes = self.read(after).await?;
+            changes = self.read_changes(after).await?;
         }
     }
 
     /// The messages for the changes up to `after`. If none matches, an empty message gives the client a revision to
     /// resume from; without any change, only the first time (`sent` is false).
-    fn part(&self, after: Revision, changes: &[Change], sent: bool) -> Vec<v1::WatchResponse> {
-        let wanted =
-            |change: &&Change| self.of.is_empty() || self.of.iter().any(|subject| concerns(&change.event, subject));
+    fn build_messages(&self, after: Revision, changes: &[Change], sent: bool) -> Vec<v1::WatchResponse> {
+        let wanted = |change: &&Change| {
+            self.subjects.is_empty() || self.subjects.iter().any(|subject| matches_subject(&change.event, subject))
+        };
         let wanted = changes.iter().filter(wanted).map(change::message);
-        let mut messages: Vec<v1::WatchResponse> = chunks(wanted, READ)
+        let mut messages: Vec<v1::WatchResponse> = split_into_chunks(wanted, BATCH_CHANGES)
             .map(|changes| v1::WatchResponse {
                 revision: changes.last().map_or(0, |change: &v1::Change| change.revision),
                 changes,
@@ -109,7 +110,7 @@ impl Feed {
         messages
     }
 
-    async fn read(&self, after: Revision) -> Result<Vec<Change>, Status> {
-        disk_reads::read(Arc::clone(&self.store), move |store| store.changes(after, READ)).await
+    async fn read_changes(&self, after: Revision) -> Result<Vec<Change>, Status> {
+        disk_reads::read_blocking(Arc::clone(&self.store), move |store| store.changes(after, BATCH_CHANGES)).await
     }
 }

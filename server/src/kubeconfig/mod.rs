@@ -36,27 +36,33 @@ pub struct Kubeconfig {
 impl Kubeconfig {
     /// A client without retries, for callers that have their own backoff.
     pub async fn client(&self) -> Result<Client, Error> {
-        self.client_that(false).await
+        self.build_client(false).await
     }
 
     /// A client that retries while the API server is overloaded or unavailable.
-    pub async fn patient_client(&self) -> Result<Client, Error> {
-        self.client_that(true).await
+    pub async fn retrying_client(&self) -> Result<Client, Error> {
+        self.build_client(true).await
     }
 
-    async fn client_that(&self, retries: bool) -> Result<Client, Error> {
+    #[doc(hidden)]
+    #[deprecated = "use `retrying_client`"]
+    pub async fn patient_client(&self) -> Result<Client, Error> {
+        self.retrying_client().await
+    }
+
+    async fn build_client(&self, retries: bool) -> Result<Client, Error> {
         let client = async {
-            let (mut config, proxy_url) = self.config().await?;
+            let (mut config, proxy_url) = self.load_config().await?;
             config.default_retry = retries;
             let proxy = Proxy::select(&config.cluster_url, proxy_url, |name| std::env::var(name).ok())?;
-            transport::client(&config, proxy)
+            transport::build_client(&config, proxy)
         };
         client.await.map_err(|error: BoxError| Error::Config(format!("kubernetes: {error}")))
     }
 
     /// The configuration, and the `proxy-url` of its cluster.
-    async fn config(&self) -> Result<(Config, Option<String>), BoxError> {
-        match self.read().await {
+    async fn load_config(&self) -> Result<(Config, Option<String>), BoxError> {
+        match self.read_kubeconfig().await {
             Err(error) if !self.is_given() => match Config::incluster() {
                 Ok(config) => Ok((config, None)),
                 Err(in_cluster) => {
@@ -67,7 +73,7 @@ impl Kubeconfig {
         }
     }
 
-    async fn read(&self) -> Result<(Config, Option<String>), BoxError> {
+    async fn read_kubeconfig(&self) -> Result<(Config, Option<String>), BoxError> {
         let mut file = self.kubeconfig.as_ref().map_or_else(Read::read, Read::read_from)?;
         let name = self.context.as_ref().or(file.current_context.as_ref());
         let context = file.contexts.iter().find(|it| Some(&it.name) == name).and_then(|it| it.context.as_ref());

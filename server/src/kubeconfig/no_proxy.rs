@@ -8,26 +8,26 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 /// Whether a host is reached directly. `list` is the value of `NO_PROXY`, in which invalid entries match nothing.
-pub fn bypasses(list: &str, host: &str, port: u16) -> bool {
+pub fn bypasses_proxy(list: &str, host: &str, port: u16) -> bool {
     let host = host.to_ascii_lowercase();
-    let is_local = host == "localhost" || ip(&host).is_some_and(|ip| ip.is_loopback());
-    is_local || list.to_ascii_lowercase().split(',').any(|entry| matches(entry.trim(), &host, port))
+    let is_local = host == "localhost" || parse_ip(&host).is_some_and(|ip| ip.is_loopback());
+    is_local || list.to_ascii_lowercase().split(',').any(|entry| matches_entry(entry.trim(), &host, port))
 }
 
-fn matches(entry: &str, host: &str, port: u16) -> bool {
+fn matches_entry(entry: &str, host: &str, port: u16) -> bool {
     if entry == "*" {
         return true;
     }
     if let Ok(network) = entry.parse::<IpNet>() {
-        return ip(host).is_some_and(|ip| network.contains(&ip));
+        return parse_ip(host).is_some_and(|ip| network.contains(&ip));
     }
-    let name = match entry.rsplit_once(':').filter(|_| ip(entry).is_none()) {
+    let name = match entry.rsplit_once(':').filter(|_| parse_ip(entry).is_none()) {
         Some((name, only)) if only.is_empty() || only == port.to_string() => name,
         Some(_) => return false,
         None => entry,
     };
-    if let Some(address) = ip(host) {
-        return ip(name) == Some(address);
+    if let Some(address) = parse_ip(host) {
+        return parse_ip(name) == Some(address);
     }
     match name.strip_prefix("*.").or_else(|| name.strip_prefix('.')) {
         Some(domain) => is_subdomain(host, domain),
@@ -40,7 +40,7 @@ fn is_subdomain(host: &str, domain: &str) -> bool {
 }
 
 /// An IP address, with or without the brackets of a URL.
-fn ip(host: &str) -> Option<IpAddr> {
+fn parse_ip(host: &str) -> Option<IpAddr> {
     host.trim_matches(['[', ']']).parse().ok().map(|ip: IpAddr| ip.to_canonical())
 }
 
@@ -74,6 +74,6 @@ fn entries_match_as_in_go() {
         ("[2001:db8::1]:443", "[2001:db8::1]", false),
         (":6443,192.0.2.0/99,<local>", "api.example.com", false),
     ] {
-        assert_eq!(bypasses(list, host, 6443), direct, "NO_PROXY={list} for {host}");
+        assert_eq!(bypasses_proxy(list, host, 6443), direct, "NO_PROXY={list} for {host}");
     }
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use http::Uri;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 
-use super::no_proxy::bypasses;
+use super::no_proxy::bypasses_proxy;
 
 /// A proxy, and the setting that names it.
 #[derive(Clone, Debug)]
@@ -40,7 +40,9 @@ impl Proxy {
         };
         let (_, no_proxy) = first(["NO_PROXY", "no_proxy"]).unwrap_or_default();
         let names = match server.scheme_str() {
-            _ if bypasses(&no_proxy, server.host().unwrap_or_default(), port(server)) => return Ok(None),
+            _ if bypasses_proxy(&no_proxy, server.host().unwrap_or_default(), port_or_default(server)) => {
+                return Ok(None);
+            }
             Some("http") => ["HTTP_PROXY", "http_proxy"],
             _ => ["HTTPS_PROXY", "https_proxy"],
         };
@@ -65,7 +67,7 @@ impl fmt::Display for Proxy {
 }
 
 /// The port of a URL, or the default of its scheme.
-pub fn port(url: &Uri) -> u16 {
+pub fn port_or_default(url: &Uri) -> u16 {
     url.port_u16().unwrap_or(match url.scheme_str() {
         Some("http") => 80,
         Some("socks5" | "socks5h") => 1080,

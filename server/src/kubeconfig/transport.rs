@@ -22,17 +22,17 @@ use tower::retry::RetryLayer;
 use tower::util::BoxCloneSyncService;
 use tower::{BoxError, ServiceBuilder, ServiceExt};
 
-use super::proxy::{Proxy, port};
+use super::proxy::{Proxy, port_or_default};
 
 /// The timeout for connecting, including the proxy's handshake and TLS.
-const CONNECT: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A connection is probed after this much silence, and closed if the probe is unanswered for as long. That makes 30 s,
 /// where client-go takes 45 s.
 const KEEPALIVE: Duration = Duration::from_secs(15);
 /// The number of TCP keepalive probes in that time. They replace pings if the server speaks only HTTP/1.1.
 const TCP_PROBES: u32 = 3;
 /// How long an HTTP/1.1 connection may be silent: a little longer than a watch lasts.
-const SILENCE: Duration = Duration::from_mins(5);
+const READ_TIMEOUT: Duration = Duration::from_mins(5);
 /// The HTTP/2 flow control window of a connection, as in Go. With hyper's 5 MiB, three watches that are not being read
 /// would block all other responses. Each stream still buffers at most 2 MiB.
 const CONNECTION_WINDOW: u32 = 1 << 30;
@@ -49,11 +49,11 @@ struct ProxyError {
 }
 
 /// A client with the URL, the credentials and the retry policy of `config`.
-pub fn client(config: &Config, proxy: Option<Proxy>) -> Result<Client, BoxError> {
+pub fn build_client(config: &Config, proxy: Option<Proxy>) -> Result<Client, BoxError> {
     let tls = config.rustls_client_config()?;
     let dialer = match proxy {
-        None => Dialer::new(tcp().map_response(MaybeHttpsStream::Http).map_err(BoxError::from)),
-        Some(proxy) => through(&proxy, tls.clone()),
+        None => Dialer::new(tcp_connector().map_response(MaybeHttpsStream::Http).map_err(BoxError::from)),
+        Some(proxy) => proxy_dialer(&proxy, tls.clone()),
     };
     let https = || {
         let builder = HttpsConnectorBuilder::new().with_tls_config(tls.clone()).https_or_http();
@@ -65,8 +65,8 @@ pub fn client(config: &Config, proxy: Option<Proxy>) -> Result<Client, BoxError>
     };
     let pool = |connector| {
         let mut connector = TimeoutConnector::new(connector);
-        connector.set_connect_timeout(Some(CONNECT));
-        connector.set_read_timeout(Some(SILENCE));
+        connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
+        connector.set_read_timeout(Some(READ_TIMEOUT));
         connector.set_write_timeout(config.write_timeout);
         Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
@@ -91,7 +91,7 @@ pub fn client(config: &Config, proxy: Option<Proxy>) -> Result<Client, BoxError>
     Ok(Client::new(service, &config.default_namespace))
 }
 
-fn tcp() -> HttpConnector {
+fn tcp_connector() -> HttpConnector {
     let mut tcp = HttpConnector::new();
     tcp.enforce_http(false);
     tcp.set_nodelay(true);
@@ -105,17 +105,17 @@ fn tcp() -> HttpConnector {
 }
 
 /// As in client-go, an `https://` proxy is verified with the cluster's CA.
-fn through(proxy: &Proxy, tls: ClientConfig) -> Dialer {
+fn proxy_dialer(proxy: &Proxy, tls: ClientConfig) -> Dialer {
     let url = with_port(proxy.intercept.uri().clone());
     let dialer = if matches!(url.scheme_str(), Some("http" | "https")) {
         let https = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1();
-        let mut tunnel = Tunnel::new(url, https.wrap_connector(tcp()));
+        let mut tunnel = Tunnel::new(url, https.wrap_connector(tcp_connector()));
         if let Some(credentials) = proxy.intercept.basic_auth() {
             tunnel = tunnel.with_auth(credentials.clone());
         }
         Dialer::new(tunnel.map_err(BoxError::from))
     } else {
-        let mut socks = SocksV5::new(url, tcp());
+        let mut socks = SocksV5::new(url, tcp_connector());
         if let Some((user, password)) = proxy.intercept.raw_auth() {
             socks = socks.with_auth(user.to_owned(), password.to_owned());
         }
@@ -128,5 +128,5 @@ fn through(proxy: &Proxy, tls: ClientConfig) -> Dialer {
 /// Without a port, hyper-util looks for a SOCKS proxy at 80, and asks any proxy for 443.
 fn with_port(url: Uri) -> Uri {
     let (scheme, host) = (url.scheme_str().unwrap_or_default(), url.host().unwrap_or_default());
-    format!("{scheme}://{host}:{}", port(&url)).parse().unwrap_or(url)
+    format!("{scheme}://{host}:{}", port_or_default(&url)).parse().unwrap_or(url)
 }

@@ -12,24 +12,24 @@ use super::scrape::Scrape;
 /// Adds the state of the bridge's leader session. The counters reset with each session, as on a process restart.
 pub fn add_state(scrape: &mut Scrape, bridge: &State) {
     let seconds = |since: Option<Instant>| since.map_or(0.0, |since| since.elapsed().as_secs_f64());
-    scrape.gauge("bridge_working", bridge.phase == Phase::Working);
+    scrape.add_gauge("bridge_working", bridge.phase == Phase::Working);
     // A watch may report once more after its leader session has ended.
     let watches = bridge.watches.iter().filter(|_| bridge.phase != Phase::Following);
-    scrape.gauges("bridge_watch_up", "kind", watches.map(|(kind, it)| (kind.name(), f64::from(it.down.is_none()))));
-    scrape.gauge("bridge_unwritten", bridge.unwritten as f64);
-    scrape.gauge("bridge_behind_seconds", seconds(bridge.behind_since));
-    scrape.gauge("bridge_held_back", bridge.held_back as f64);
-    scrape.gauge("bridge_held_back_seconds", seconds(bridge.held_back_since));
-    scrape.gauge("bridge_failing", bridge.failures.total() as f64);
-    scrape.gauge("bridge_refused", bridge.refused.len() as f64);
-    scrape.gauge("bridge_contested", bridge.contested.len() as f64);
-    scrape.gauge("bridge_duplicate_addresses", bridge.duplicate_addresses as f64);
-    scrape.counter("bridge_status_writes_total", bridge.status_writes);
-    scrape.counter("bridge_status_bytes_total", bridge.status_bytes);
-    scrape.counter("bridge_spec_writes_total", bridge.spec_writes);
-    scrape.counter("bridge_repairs_total", bridge.repairs);
-    scrape.counter("bridge_events_total", bridge.events);
-    scrape.counter("bridge_events_dropped_total", bridge.events_dropped);
+    scrape.add_gauges("bridge_watch_up", "kind", watches.map(|(kind, it)| (kind.name(), f64::from(it.down.is_none()))));
+    scrape.add_gauge("bridge_unwritten", bridge.unwritten as f64);
+    scrape.add_gauge("bridge_behind_seconds", seconds(bridge.behind_since));
+    scrape.add_gauge("bridge_held_back", bridge.held_back as f64);
+    scrape.add_gauge("bridge_held_back_seconds", seconds(bridge.held_back_since));
+    scrape.add_gauge("bridge_failing", bridge.failures.total() as f64);
+    scrape.add_gauge("bridge_refused", bridge.refused.len() as f64);
+    scrape.add_gauge("bridge_contested", bridge.contested.len() as f64);
+    scrape.add_gauge("bridge_duplicate_addresses", bridge.duplicate_addresses as f64);
+    scrape.add_counter("bridge_status_writes_total", bridge.status_writes);
+    scrape.add_counter("bridge_status_bytes_total", bridge.status_bytes);
+    scrape.add_counter("bridge_spec_writes_total", bridge.spec_writes);
+    scrape.add_counter("bridge_repairs_total", bridge.repairs);
+    scrape.add_counter("bridge_events_total", bridge.events);
+    scrape.add_counter("bridge_events_dropped_total", bridge.events_dropped);
 }
 
 /// Adds latencies, work queue depths and rate limit utilization.
@@ -43,14 +43,14 @@ pub fn add_work(scrape: &mut Scrape, metrics: &Metrics) {
         (Lane::Addresses.name(), load.addresses_queue as f64),
         ("reservations", load.reservations_queue as f64),
     ];
-    scrape.gauges("bridge_queue_depth", "queue", queues);
+    scrape.add_gauges("bridge_queue_depth", "queue", queues);
     let budgets = [
         ("spec", load.spec_budget),
         ("status", load.status_budget),
         ("bytes", load.byte_budget),
         ("pods", load.pods_budget),
     ];
-    scrape.gauges("bridge_budget_used_ratio", "budget", budgets);
+    scrape.add_gauges("bridge_budget_used_ratio", "budget", budgets);
 }
 
 #[cfg(test)]
@@ -65,7 +65,7 @@ mod tests {
         let bridge = State { unwritten: 3, held_back: 2, behind_since: hour_ago, ..State::default() };
         let mut scrape = Scrape::new();
         add_state(&mut scrape, &bridge);
-        let text = scrape.text();
+        let text = scrape.encode();
         let value = |name: &str| {
             let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
             line.and_then(|value| value.parse::<f64>().ok()).unwrap_or_else(|| panic!("{name} is not in {text}"))

@@ -32,11 +32,11 @@ use readiness::Readiness;
 use scrape::Scrape;
 
 /// One scrape at a time. The port is unauthenticated, and scrapes share their threads with applying log entries.
-static TURN: Semaphore = Semaphore::const_new(1);
+static SCRAPE_PERMIT: Semaphore = Semaphore::const_new(1);
 
 /// The parts of a replica that the endpoints report on.
 #[derive(Clone)]
-pub struct Observed {
+pub struct MetricsServer {
     pub node: Node,
     /// The Kubernetes bridge, if enabled.
     pub kubernetes: Option<Kubernetes>,
@@ -46,32 +46,32 @@ pub struct Observed {
     pub archive: Option<Arc<Progress>>,
 }
 
-impl Observed {
+impl MetricsServer {
     /// Serves `/metrics`, `/livez` and `/readyz` until the process exits.
     pub async fn serve(self, listener: TcpListener) -> std::io::Result<()> {
         let at = listener.local_addr()?;
         info!(%at, "serving metrics and health");
         let routes = Router::new()
-            .route("/metrics", get(metrics))
+            .route("/metrics", get(handle_metrics))
             .route("/livez", get(async || "ok\n"))
-            .route("/readyz", get(ready))
-            .route("/readyz/{check}", get(one_check))
+            .route("/readyz", get(handle_readyz))
+            .route("/readyz/{check}", get(handle_readyz_check))
             .with_state(self);
         holdfast_listener::serve_http(listener, routes).await
     }
 
     fn scrape(&self, status: &Status) -> String {
         let mut scrape = Scrape::new();
-        scrape.gauge("has_leader", self.node.has_leader());
+        scrape.add_gauge("has_leader", self.node.has_leader());
         replica::add_status(&mut scrape, status);
-        replica::add_counted(&mut scrape, self.node.metrics());
-        ledger::add(&mut scrape, self.node.store());
+        replica::add_raft_metrics(&mut scrape, self.node.metrics());
+        ledger::add_ledger(&mut scrape, self.node.store());
         if let Some(credentials) = &self.credentials {
-            scrape.time("certificate_expiry_timestamp_seconds", Some(credentials.expires()));
+            scrape.add_timestamp("certificate_expiry_timestamp_seconds", Some(credentials.expires()));
         }
         if let Some(archive) = &self.archive {
-            scrape.time("archive_last_success_timestamp_seconds", archive.last_success());
-            scrape.counter("archive_failures_total", archive.failures());
+            scrape.add_timestamp("archive_last_success_timestamp_seconds", archive.last_success());
+            scrape.add_counter("archive_failures_total", archive.failures());
         }
         if let Some(kubernetes) = &self.kubernetes {
             bridge::add_state(&mut scrape, &kubernetes.report.state());
@@ -80,12 +80,12 @@ impl Observed {
                 gateway.register(&mut scrape.registry);
             }
         }
-        scrape.text()
+        scrape.encode()
     }
 }
 
-async fn metrics(State(observed): State<Observed>) -> Result<impl IntoResponse, StatusCode> {
-    let turn = TURN.acquire().await;
+async fn handle_metrics(State(observed): State<MetricsServer>) -> Result<impl IntoResponse, StatusCode> {
+    let turn = SCRAPE_PERMIT.acquire().await;
     let status = observed.node.status().await;
     let text = tokio::task::spawn_blocking(move || {
         let text = observed.scrape(&status);
@@ -96,11 +96,11 @@ async fn metrics(State(observed): State<Observed>) -> Result<impl IntoResponse, 
     Ok(([(header::CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")], text))
 }
 
-async fn ready(State(observed): State<Observed>, RawQuery(query): RawQuery) -> (StatusCode, String) {
+async fn handle_readyz(State(observed): State<MetricsServer>, RawQuery(query): RawQuery) -> (StatusCode, String) {
     let verbose = query.is_some_and(|query| query.split(['&', '=']).any(|word| word == "verbose"));
-    Readiness::of(&observed.node, observed.kubernetes.as_ref()).await.whole(verbose)
+    Readiness::run_checks(&observed.node, observed.kubernetes.as_ref()).await.readyz_response(verbose)
 }
 
-async fn one_check(State(observed): State<Observed>, Path(name): Path<String>) -> (StatusCode, String) {
-    Readiness::of(&observed.node, observed.kubernetes.as_ref()).await.one(&name)
+async fn handle_readyz_check(State(observed): State<MetricsServer>, Path(name): Path<String>) -> (StatusCode, String) {
+    Readiness::run_checks(&observed.node, observed.kubernetes.as_ref()).await.check_response(&name)
 }

@@ -9,14 +9,14 @@ use holdfast_raft::{Node, Phase, Role};
 use crate::grpc::Kubernetes;
 
 /// A replica that has not heard from a leader for this long is not ready.
-const STALE: Duration = Duration::from_secs(10);
+const STALENESS_MAX: Duration = Duration::from_secs(10);
 /// Timeout of the linearizable read. It must be below the readiness probe's timeout of 2 s.
-const READ_INDEX: Duration = Duration::from_millis(1_500);
+const READ_INDEX_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// `mirror-synced` fails once an update to the API server has been pending for this long.
-const BEHIND: Duration = Duration::from_mins(1);
+const SYNC_LAG_MAX: Duration = Duration::from_mins(1);
 /// This check is reported but does not affect readiness. The ledger keeps serving during an API server outage, and an
 /// unready leader would only block rollouts and drains.
-const MIRROR: &str = "mirror-synced";
+const MIRROR_CHECK: &str = "mirror-synced";
 
 /// A check's name, and the reason if it failed.
 type Check = (&'static str, Option<String>);
@@ -30,64 +30,69 @@ pub struct Readiness {
 
 impl Readiness {
     /// Runs all checks.
-    pub async fn of(node: &Node, kubernetes: Option<&Kubernetes>) -> Readiness {
-        let read = node.read_index(Instant::now() + READ_INDEX).await;
+    pub async fn run_checks(node: &Node, kubernetes: Option<&Kubernetes>) -> Readiness {
+        let read = node.read_index(Instant::now() + READ_INDEX_TIMEOUT).await;
         let status = node.status().await;
         let outside = match status.phase {
             Phase::Forming { why } | Phase::Outside { why } => Some(why),
             Phase::Member => None,
         };
-        let is_stale = status.staleness.is_none_or(|age| age >= STALE);
+        let is_stale = status.staleness.is_none_or(|age| age >= STALENESS_MAX);
         let mut checks = vec![
             ("member", outside),
             ("leader-known", (!node.has_leader()).then(|| "no contact with a leader".to_owned())),
-            ("up-to-date", is_stale.then(|| format!("not in sync with the leader in the last {} s", STALE.as_secs()))),
+            (
+                "up-to-date",
+                is_stale.then(|| format!("not in sync with the leader in the last {} s", STALENESS_MAX.as_secs())),
+            ),
             ("read-index", read.err().map(|error| error.to_string())),
         ];
         if let Some(kubernetes) = kubernetes {
-            checks
-                .push((MIRROR, if status.role == Role::Leader { unsynced(&kubernetes.report.state()) } else { None }));
+            checks.push((
+                MIRROR_CHECK,
+                if status.role == Role::Leader { out_of_sync_reason(&kubernetes.report.state()) } else { None },
+            ));
         }
         Readiness { checks, bridge: kubernetes.map(Kubernetes::line) }
     }
 
     /// The `/readyz` response. It lists the checks if `verbose` is set or the replica is not ready.
-    pub fn whole(&self, verbose: bool) -> (StatusCode, String) {
-        let is_ready = self.checks.iter().all(|(name, failed)| failed.is_none() || *name == MIRROR);
+    pub fn readyz_response(&self, verbose: bool) -> (StatusCode, String) {
+        let is_ready = self.checks.iter().all(|(name, failed)| failed.is_none() || *name == MIRROR_CHECK);
         let mut lines: Vec<String> = Vec::new();
         if verbose || !is_ready {
-            lines.extend(self.checks.iter().map(line));
+            lines.extend(self.checks.iter().map(format_check));
         }
         if verbose {
             lines.extend(self.bridge.iter().map(|bridge| format!("[i] {bridge}\n")));
         }
-        (code(is_ready), lines.concat() + if is_ready { "ok\n" } else { "not ready\n" })
+        (status_code(is_ready), lines.concat() + if is_ready { "ok\n" } else { "not ready\n" })
     }
 
     /// The `/readyz/NAME` response.
-    pub fn one(&self, name: &str) -> (StatusCode, String) {
+    pub fn check_response(&self, name: &str) -> (StatusCode, String) {
         if let Some(check) = self.checks.iter().find(|check| check.0 == name) {
-            return (code(check.1.is_none()), line(check));
+            return (status_code(check.1.is_none()), format_check(check));
         }
         let names: Vec<&str> = self.checks.iter().map(|check| check.0).collect();
         (StatusCode::NOT_FOUND, format!("unknown check {name:?}; available checks: {}\n", names.join(", ")))
     }
 }
 
-fn code(passes: bool) -> StatusCode {
+fn status_code(passes: bool) -> StatusCode {
     if passes { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }
 }
 
-fn line((name, failed): &Check) -> String {
+fn format_check((name, failed): &Check) -> String {
     match failed {
         None => format!("[+] {name}\n"),
-        Some(why) if *name == MIRROR => format!("[!] {name}: {why}\n"),
+        Some(why) if *name == MIRROR_CHECK => format!("[!] {name}: {why}\n"),
         Some(why) => format!("[-] {name}: {why}\n"),
     }
 }
 
 /// Why the Kubernetes objects may be out of sync with the leader's ledger.
-fn unsynced(bridge: &report::State) -> Option<String> {
+fn out_of_sync_reason(bridge: &report::State) -> Option<String> {
     if bridge.phase != report::Phase::Working {
         return Some("the Kubernetes bridge has not finished its initial sync".to_owned());
     }
@@ -95,7 +100,7 @@ fn unsynced(bridge: &report::State) -> Option<String> {
         return Some(format!("the {} watch is down", kind.name()));
     }
     let behind = bridge.behind_since?.elapsed();
-    (behind >= BEHIND).then(|| format!("an update has been pending for {} s", behind.as_secs()))
+    (behind >= SYNC_LAG_MAX).then(|| format!("an update has been pending for {} s", behind.as_secs()))
 }
 
 #[cfg(test)]
@@ -108,12 +113,12 @@ mod tests {
     fn a_leader_reports_an_api_server_outage_and_stays_ready() {
         let report = report::Report::default();
         report.enter(report::Phase::Working);
-        assert_eq!(unsynced(&report.state()), None);
+        assert_eq!(out_of_sync_reason(&report.state()), None);
         report.watch_is_down(Kind::Pod, &"no route");
-        let readiness = Readiness { checks: vec![(MIRROR, unsynced(&report.state()))], bridge: None };
+        let readiness = Readiness { checks: vec![(MIRROR_CHECK, out_of_sync_reason(&report.state()))], bridge: None };
         let said = "[!] mirror-synced: the Pod watch is down\nok\n";
-        assert_eq!(readiness.whole(true), (StatusCode::OK, said.to_owned()));
-        assert_eq!(readiness.one(MIRROR).0, StatusCode::SERVICE_UNAVAILABLE);
-        assert_eq!(readiness.one("mirror").0, StatusCode::NOT_FOUND);
+        assert_eq!(readiness.readyz_response(true), (StatusCode::OK, said.to_owned()));
+        assert_eq!(readiness.check_response(MIRROR_CHECK).0, StatusCode::SERVICE_UNAVAILABLE);
+        assert_eq!(readiness.check_response("mirror").0, StatusCode::NOT_FOUND);
     }
 }

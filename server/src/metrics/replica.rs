@@ -9,32 +9,32 @@ use super::scrape::Scrape;
 /// Adds the gauges from a replica's Raft status.
 pub fn add_status(scrape: &mut Scrape, status: &Status) {
     let index = |index: Option<u64>| index.unwrap_or_default() as f64;
-    scrape.gauge("leader", status.role == Role::Leader);
-    scrape.gauge("member", status.phase == Phase::Member);
-    scrape.gauge("voters", status.members.iter().filter(|member| member.voter).count() as f64);
-    scrape.gauge("term", status.term as f64);
-    scrape.gauge("last_log_index", index(status.last_log));
-    scrape.gauge("committed_index", index(status.committed));
-    scrape.gauge("applied_index", index(status.applied));
-    scrape.gauge("snapshot_index", index(status.snapshot));
-    scrape.gauge("purged_index", index(status.purged));
-    scrape.gauge("revision", status.revision as f64);
-    scrape.gauge("rules", status.rules.in_force);
-    scrape.gauge("rules_known", status.rules.known);
-    scrape.gauge("log_bytes", status.log_bytes as f64);
-    scrape.gauge("free_disk_bytes", status.free_bytes as f64);
-    scrape.gauge("disks_full", status.disks_full);
-    scrape.gauge("clock_skew_seconds", status.clock_skew_ms.unwrap_or_default() as f64 / 1000.0);
-    scrape.gauge("staleness_seconds", status.staleness.map_or(f64::INFINITY, |age| age.as_secs_f64()));
+    scrape.add_gauge("leader", status.role == Role::Leader);
+    scrape.add_gauge("member", status.phase == Phase::Member);
+    scrape.add_gauge("voters", status.members.iter().filter(|member| member.voter).count() as f64);
+    scrape.add_gauge("term", status.term as f64);
+    scrape.add_gauge("last_log_index", index(status.last_log));
+    scrape.add_gauge("committed_index", index(status.committed));
+    scrape.add_gauge("applied_index", index(status.applied));
+    scrape.add_gauge("snapshot_index", index(status.snapshot));
+    scrape.add_gauge("purged_index", index(status.purged));
+    scrape.add_gauge("revision", status.revision as f64);
+    scrape.add_gauge("rules", status.rules.in_force);
+    scrape.add_gauge("rules_known", status.rules.known);
+    scrape.add_gauge("log_bytes", status.log_bytes as f64);
+    scrape.add_gauge("free_disk_bytes", status.free_bytes as f64);
+    scrape.add_gauge("disks_full", status.disks_full);
+    scrape.add_gauge("clock_skew_seconds", status.clock_skew_ms.unwrap_or_default() as f64 / 1000.0);
+    scrape.add_gauge("staleness_seconds", status.staleness.map_or(f64::INFINITY, |age| age.as_secs_f64()));
     let diverged = status.members.iter().map(|member| (member.id.name.as_str(), f64::from(member.diverged)));
-    scrape.gauges("member_diverged", "member", diverged);
+    scrape.add_gauges("member_diverged", "member", diverged);
     let led = status.members.iter().filter(|_| status.role == Role::Leader);
     let lag = led.map(|member| (member.id.name.as_str(), index(status.last_log) - index(member.matched)));
-    scrape.gauges("member_lag_entries", "member", lag);
+    scrape.add_gauges("member_lag_entries", "member", lag);
 }
 
 /// Adds the metrics that the replica records as it runs.
-pub fn add_counted(scrape: &mut Scrape, metrics: &Metrics) {
+pub fn add_raft_metrics(scrape: &mut Scrape, metrics: &Metrics) {
     scrape.add("leader_changes_total", metrics.leader_changes.clone());
     scrape.add("proposals_pending", metrics.proposals_pending.clone());
     scrape.add("proposals_failed_total", metrics.proposals_failed.clone());

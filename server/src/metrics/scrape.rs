@@ -53,12 +53,12 @@ impl Scrape {
         }
     }
 
-    pub fn gauge(&mut self, name: &str, value: impl Into<f64>) {
+    pub fn add_gauge(&mut self, name: &str, value: impl Into<f64>) {
         self.add(name, ConstGauge::<f64>::new(value.into()));
     }
 
     /// Adds a gauge for each value of one label.
-    pub fn gauges<'a>(&mut self, name: &str, label: &'static str, all: impl IntoIterator<Item = (&'a str, f64)>) {
+    pub fn add_gauges<'a>(&mut self, name: &str, label: &'static str, all: impl IntoIterator<Item = (&'a str, f64)>) {
         let gauges = Gauges::default();
         for (of, value) in all {
             gauges.get_or_create(&vec![(label, of.to_owned())]).set(value);
@@ -66,16 +66,16 @@ impl Scrape {
         self.add(name, gauges);
     }
 
-    pub fn counter(&mut self, name: &str, value: u64) {
+    pub fn add_counter(&mut self, name: &str, value: u64) {
         self.add(name, ConstCounter::new(value));
     }
 
     /// Adds a Unix timestamp, or 0 for `None`.
-    pub fn time(&mut self, name: &str, at: Option<SystemTime>) {
-        self.gauge(name, at.and_then(|at| at.duration_since(UNIX_EPOCH).ok()).unwrap_or_default().as_secs_f64());
+    pub fn add_timestamp(&mut self, name: &str, at: Option<SystemTime>) {
+        self.add_gauge(name, at.and_then(|at| at.duration_since(UNIX_EPOCH).ok()).unwrap_or_default().as_secs_f64());
     }
 
-    pub fn text(&self) -> String {
+    pub fn encode(&self) -> String {
         let mut text = String::new();
         encode(&mut text, &self.registry).expect("writing to a String cannot fail");
         holdfast_api::escape::exposition(&text)

@@ -38,11 +38,11 @@ pub fn holder(holder: &Holder) -> v1::Holder {
     }
 }
 
-fn reason(code: &str, text: &impl ToString) -> v1::Reason {
+fn new_reason(code: &str, text: &impl ToString) -> v1::Reason {
     v1::Reason { code: code.to_owned(), text: text.to_string(), ..v1::Reason::default() }
 }
 
-fn room(room: &PoolRoom) -> v1::Room {
+fn encode_pool_room(room: &PoolRoom) -> v1::Room {
     v1::Room {
         pool: room.pool.to_string(),
         needed: count(room.needed),
@@ -53,10 +53,10 @@ fn room(room: &PoolRoom) -> v1::Room {
 
 /// Converts one reason for waiting to its message.
 pub fn waiting(waiting: &Waiting) -> v1::Reason {
-    let reason = reason(waiting.code(), waiting);
+    let reason = new_reason(waiting.code(), waiting);
     match waiting {
         Waiting::Exhausted { tried, .. } | Waiting::NoBlock { tried, .. } => {
-            v1::Reason { tried: tried.iter().map(room).collect(), ..reason }
+            v1::Reason { tried: tried.iter().map(encode_pool_room).collect(), ..reason }
         }
         Waiting::AddressHeld { by, .. } | Waiting::RangeStillHeld { by, .. } => {
             v1::Reason { holder: Some(holder(by)), ..reason }
@@ -71,12 +71,12 @@ pub fn wait(since_revision: Revision, reasons: &[Waiting]) -> v1::Wait {
     v1::Wait { since_revision, text, reasons: reasons.iter().map(waiting).collect() }
 }
 
-fn refusal(rejection: &Rejection) -> v1::Reason {
-    let reason = reason(rejection.code(), rejection);
+fn encode_rejection(rejection: &Rejection) -> v1::Reason {
+    let reason = new_reason(rejection.code(), rejection);
     match rejection {
         Rejection::PoolExhausted { pool, needed, free, largest_free_run } => {
             let (pool, needed, free, largest_free_run) = (pool.clone(), *needed, *free, *largest_free_run);
-            v1::Reason { tried: vec![room(&PoolRoom { pool, needed, free, largest_free_run })], ..reason }
+            v1::Reason { tried: vec![encode_pool_room(&PoolRoom { pool, needed, free, largest_free_run })], ..reason }
         }
         Rejection::AddressHeld { by, .. } | Rejection::OwnerHolds { owner: by, .. } => {
             v1::Reason { holder: Some(holder(by)), ..reason }
@@ -85,36 +85,36 @@ fn refusal(rejection: &Rejection) -> v1::Reason {
     }
 }
 
-fn note(note: &Note) -> v1::Reason {
+fn encode_note(note: &Note) -> v1::Reason {
     match note {
-        Note::NotHeld { held_by_uid: None, .. } => reason("NotHeld", &"it holds no address: nothing changed"),
+        Note::NotHeld { held_by_uid: None, .. } => new_reason("NotHeld", &"it holds no address: nothing changed"),
         Note::NotHeld { held_by_uid: Some(uid), .. } => {
-            reason("NotHeld", &format_args!("the holder has a different UID, {uid:?}: nothing changed"))
+            new_reason("NotHeld", &format_args!("the holder has a different UID, {uid:?}: nothing changed"))
         }
         Note::WasCooling { former } => v1::Reason {
             holder: Some(holder(former)),
-            ..reason("WasCooling", &format_args!("{former} held it within the pool's cool-down"))
+            ..new_reason("WasCooling", &format_args!("{former} held it within the pool's cool-down"))
         },
-        Note::WasHeadroom { of } => reason("WasHeadroom", &format_args!("it was headroom of StatefulSet {of}")),
+        Note::WasHeadroom { of } => new_reason("WasHeadroom", &format_args!("it was headroom of StatefulSet {of}")),
         Note::CapacityClamped { asked, used } => {
-            reason("CapacityClamped", &format_args!("capacity {asked} is outside 0 to 255: using {used}"))
+            new_reason("CapacityClamped", &format_args!("capacity {asked} is outside 0 to 255: using {used}"))
         }
         Note::LeftAlone { objects } => {
             let objects = counted(*objects, "object", "objects");
-            reason("LeftAlone", &format_args!("{objects} changed concurrently: not deleted"))
+            new_reason("LeftAlone", &format_args!("{objects} changed concurrently: not deleted"))
         }
         Note::Retired { held } => {
             let held = counted(*held, "address is", "addresses are");
-            reason("Retired", &format_args!("{held} still held: the pool is retired until they are freed"))
+            new_reason("Retired", &format_args!("{held} still held: the pool is retired until they are freed"))
         }
-        Note::Conflict(conflict) => reason("Conflict", conflict),
+        Note::Conflict(conflict) => new_reason("Conflict", conflict),
         Note::Withheld { address, by, why } => {
-            v1::Reason { holder: Some(holder(by)), ..reason("Withheld", &why.kept_by(*address, by)) }
+            v1::Reason { holder: Some(holder(by)), ..new_reason("Withheld", &why.kept_by(*address, by)) }
         }
     }
 }
 
-fn granted(it: &Granted) -> v1::Granted {
+fn encode_granted(it: &Granted) -> v1::Granted {
     v1::Granted {
         pool: it.pool.to_string(),
         first: it.first.to_string(),
@@ -125,7 +125,7 @@ fn granted(it: &Granted) -> v1::Granted {
     }
 }
 
-fn moved(it: &Move) -> v1::Move {
+fn encode_move(it: &Move) -> v1::Move {
     v1::Move {
         egress: it.egress.to_message(),
         address: it.address.to_message(),
@@ -140,27 +140,27 @@ pub fn result(action: &Action, is_new: bool, result: &Result<Outcome, Rejection>
     let mut message = match result {
         Err(rejection) => v1::CommandResult {
             result: "refused".to_owned(),
-            refusal: Some(refusal(rejection)),
+            refusal: Some(encode_rejection(rejection)),
             ..v1::CommandResult::default()
         },
         Ok(outcome) => v1::CommandResult {
-            result: word(action, is_new, outcome).to_owned(),
+            result: result_label(action, is_new, outcome).to_owned(),
             changed: outcome.changed,
             revision: outcome.revision,
             waiting: outcome.waiting.iter().map(waiting).collect(),
-            granted: outcome.granted.iter().map(granted).collect(),
-            moves: outcome.moves.iter().map(moved).collect(),
-            notes: outcome.notes.iter().map(note).collect(),
+            granted: outcome.granted.iter().map(encode_granted).collect(),
+            moves: outcome.moves.iter().map(encode_move).collect(),
+            notes: outcome.notes.iter().map(encode_note).collect(),
             ..v1::CommandResult::default()
         },
     };
     (message.kind, message.name) = (kind, name);
-    message.text = text(&message);
+    message.text = format_result(&message);
     message
 }
 
 /// Formats a result: `StatefulSet shop/web created: 10.2.2.100-104`, and a line for each move and each note.
-fn text(it: &v1::CommandResult) -> String {
+fn format_result(it: &v1::CommandResult) -> String {
     // The only kind that is not a Kubernetes kind.
     let kind = if it.kind == "Owner" { "owner" } else { &it.kind };
     let mut text =
@@ -168,7 +168,7 @@ fn text(it: &v1::CommandResult) -> String {
     let granted = it.granted.iter().map(|granted| granted.text.as_str()).collect::<Vec<_>>().join(", ");
     let reasons = it.refusal.iter().chain(&it.waiting);
     let mut more: Vec<&str> = reasons.map(|reason| reason.text.as_str()).collect();
-    more.extend(it.refusal.as_ref().and_then(|refusal| advice(&refusal.code)));
+    more.extend(it.refusal.as_ref().and_then(|refusal| remedy_for(&refusal.code)));
     if !granted.is_empty() {
         more.insert(0, &granted);
     }
@@ -185,14 +185,14 @@ fn text(it: &v1::CommandResult) -> String {
 }
 
 /// The remedy for a rejection whose own text has none.
-fn advice(code: &str) -> Option<&'static str> {
+fn remedy_for(code: &str) -> Option<&'static str> {
     (code == "WouldUnplace").then_some(
         "add capacity to other Nodes first (the annotation node.antrea.io/max-egress-ips overrides \
          --default-capacity), or use --force",
     )
 }
 
-fn word(action: &Action, is_new: bool, outcome: &Outcome) -> &'static str {
+fn result_label(action: &Action, is_new: bool, outcome: &Outcome) -> &'static str {
     let (done, not_done) = match action {
         Action::Grant(_) => ("granted", "unchanged"),
         Action::ReleaseGrant(_) | Action::ReleaseRetained(_) => ("released", "kept"),

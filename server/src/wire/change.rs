@@ -21,11 +21,11 @@ pub fn message(change: &Change) -> v1::Change {
         revision: change.revision,
         index: change.index,
         at: time(change.at),
-        text: text(&change.event),
+        text: describe_event(&change.event),
         cause: cause(&change.cause),
         ..v1::Change::default()
     };
-    message.event = fill(&mut message, &change.event).to_owned();
+    message.event = fill_event(&mut message, &change.event).to_owned();
     message
 }
 
@@ -38,155 +38,155 @@ pub fn cause(cause: &Cause) -> String {
     }
 }
 
-fn name(of: &mut v1::Change, (kind, name): (impl Into<String>, impl ToString)) {
+fn set_object(of: &mut v1::Change, (kind, name): (impl Into<String>, impl ToString)) {
     (of.kind, of.name) = (Some(kind.into()), Some(name.to_string()));
 }
 
-fn concern(of: &mut v1::Change, address: IpAddr, pool: Option<&PoolId>, held_by: Option<&Holder>) {
+fn set_address(of: &mut v1::Change, address: IpAddr, pool: Option<&PoolId>, held_by: Option<&Holder>) {
     of.address = Some(address.to_string());
     of.pool = pool.map(ToString::to_string);
     of.holder = held_by.map(holder);
 }
 
 /// Sets the Node of a change, and returns `event`.
-fn of_node(it: &mut v1::Change, node: &str, event: &'static str) -> &'static str {
-    name(it, ("Node", node));
+fn fill_node_event(it: &mut v1::Change, node: &str, event: &'static str) -> &'static str {
+    set_object(it, ("Node", node));
     event
 }
 
-fn attachment(it: &mut v1::Change, id: &AttachmentId, had: Option<(IpAddr, &PodRef)>) {
+fn set_attachment(it: &mut v1::Change, id: &AttachmentId, had: Option<(IpAddr, &PodRef)>) {
     (it.container, it.interface) =
         (Some(holdfast_api::sandbox::container_id(&id.container).to_owned()), Some(id.interface.to_string()));
     if let Some((address, pod)) = had {
-        name(it, ("Pod", format!("{}/{}", pod.namespace, pod.name)));
-        concern(it, address, None, None);
+        set_object(it, ("Pod", format!("{}/{}", pod.namespace, pod.name)));
+        set_address(it, address, None, None);
     }
 }
 
-fn attached(it: &mut v1::Change, id: &AttachmentId, address: IpAddr, pod: &PodRef) -> &'static str {
-    attachment(it, id, Some((address, pod)));
+fn fill_attached_event(it: &mut v1::Change, id: &AttachmentId, address: IpAddr, pod: &PodRef) -> &'static str {
+    set_attachment(it, id, Some((address, pod)));
     it.to = Some(id.node.to_string());
     "Attached"
 }
 
-fn detached(it: &mut v1::Change, id: &AttachmentId, had: Option<&(IpAddr, PodRef)>) -> &'static str {
-    attachment(it, id, had.map(|(address, pod)| (*address, pod)));
+fn fill_detached_event(it: &mut v1::Change, id: &AttachmentId, had: Option<&(IpAddr, PodRef)>) -> &'static str {
+    set_attachment(it, id, had.map(|(address, pod)| (*address, pod)));
     it.from = Some(id.node.to_string());
     "Detached"
 }
 
-fn of_ordinal(
+fn fill_ordinal_event(
     it: &mut v1::Change,
     (id, ordinal): (&StatefulSetId, u32),
     pod: &PodRef,
     event: &'static str,
 ) -> &'static str {
-    name(it, ("StatefulSet", id));
+    set_object(it, ("StatefulSet", id));
     (it.item, it.to) = (Some(ordinal), Some(format!("{}/{}", pod.namespace, pod.name)));
     event
 }
 
-fn declined(it: &mut v1::Change, address: IpAddr, pod: &PodRef, node: &Name, mac: &Name) -> &'static str {
-    name(it, ("Pod", format!("{}/{}", pod.namespace, pod.name)));
-    concern(it, address, None, None);
+fn fill_decline_event(it: &mut v1::Change, address: IpAddr, pod: &PodRef, node: &Name, mac: &Name) -> &'static str {
+    set_object(it, ("Pod", format!("{}/{}", pod.namespace, pod.name)));
+    set_address(it, address, None, None);
     (it.from, it.why) = (Some(node.to_string()), Some(mac.to_string()));
     "Declined"
 }
 
 /// Sets the fields of an event, and returns its name.
-fn fill(it: &mut v1::Change, event: &Event) -> &'static str {
+fn fill_event(it: &mut v1::Change, event: &Event) -> &'static str {
     match event {
         Event::Put(object) => {
-            name(it, kind_and_name(object));
+            set_object(it, kind_and_name(object));
             "Put"
         }
         Event::Deleted(object) => {
-            name(it, kind_and_name(object));
+            set_object(it, kind_and_name(object));
             "Deleted"
         }
         Event::Waits { object, item, waiting: reasons } => {
-            name(it, kind_and_name(object));
+            set_object(it, kind_and_name(object));
             (it.item, it.waiting) = (*item, reasons.iter().map(waiting).collect());
             "Waits"
         }
         Event::Met { object, item } => {
-            name(it, kind_and_name(object));
+            set_object(it, kind_and_name(object));
             it.item = *item;
             "Met"
         }
         Event::Granted { address, pool, holder } => {
-            concern(it, *address, Some(pool), Some(holder));
+            set_address(it, *address, Some(pool), Some(holder));
             "Granted"
         }
         Event::Released { address, pool, holder, .. } => {
-            concern(it, *address, Some(pool), Some(holder));
+            set_address(it, *address, Some(pool), Some(holder));
             "Released"
         }
         Event::Transferred { address, pool, from, to } => {
-            concern(it, *address, Some(pool), Some(to));
+            set_address(it, *address, Some(pool), Some(to));
             it.from = Some(from.to_string());
             "Transferred"
         }
-        Event::Bound { id, ordinal, pod } => of_ordinal(it, (id, *ordinal), pod, "Bound"),
-        Event::Unbound { id, ordinal, pod } => of_ordinal(it, (id, *ordinal), pod, "Unbound"),
-        Event::Running { id, ordinal, pod, .. } => of_ordinal(it, (id, *ordinal), pod, "Running"),
+        Event::Bound { id, ordinal, pod } => fill_ordinal_event(it, (id, *ordinal), pod, "Bound"),
+        Event::Unbound { id, ordinal, pod } => fill_ordinal_event(it, (id, *ordinal), pod, "Unbound"),
+        Event::Running { id, ordinal, pod, .. } => fill_ordinal_event(it, (id, *ordinal), pod, "Running"),
         Event::Retained { id, ordinal, .. } => {
-            name(it, ("StatefulSet", id));
+            set_object(it, ("StatefulSet", id));
             it.item = Some(*ordinal);
             "Retained"
         }
         Event::Cooled { address } => {
-            concern(it, *address, None, None);
+            set_address(it, *address, None, None);
             "Cooled"
         }
         Event::PodLost { address, pod, node } => {
-            name(it, ("Pod", format!("{}/{}", pod.namespace, pod.name)));
-            concern(it, *address, None, None);
+            set_object(it, ("Pod", format!("{}/{}", pod.namespace, pod.name)));
+            set_address(it, *address, None, None);
             it.from = node.as_ref().map(ToString::to_string);
             "PodLost"
         }
         Event::PodsEnded { address, .. } => {
-            concern(it, *address, None, None);
+            set_address(it, *address, None, None);
             "PodsEnded"
         }
         Event::Placed { address, egress, from, to, why } => {
-            name(it, ("Egress", egress));
-            concern(it, *address, None, None);
+            set_object(it, ("Egress", egress));
+            set_address(it, *address, None, None);
             (it.from, it.to) = (from.as_ref().map(ToString::to_string), Some(to.to_string()));
             it.why = Some(format!("{why:?}"));
             "Placed"
         }
         Event::Unplaced { address, egress, from, why } => {
-            name(it, ("Egress", egress));
-            concern(it, *address, None, None);
+            set_object(it, ("Egress", egress));
+            set_address(it, *address, None, None);
             (it.from, it.why) = (Some(from.to_string()), Some(format!("{why:?}")));
             "Unplaced"
         }
         Event::Pinned { address, egress, .. } => {
-            name(it, ("Egress", egress));
-            concern(it, *address, None, None);
+            set_object(it, ("Egress", egress));
+            set_address(it, *address, None, None);
             "Pinned"
         }
-        Event::Drained { node, .. } => of_node(it, node, "Drained"),
-        Event::Fenced { node } => of_node(it, node, "Fenced"),
-        Event::AgentAccepted { node, .. } => of_node(it, node, "AgentAccepted"),
-        Event::AgentRemoved { node } => of_node(it, node, "AgentRemoved"),
-        Event::SessionBegun { node, .. } => of_node(it, node, "SessionBegun"),
-        Event::SessionChanged { node, .. } => of_node(it, node, "SessionChanged"),
-        Event::SessionEnded { node } => of_node(it, node, "SessionEnded"),
-        Event::Excluded { node, .. } => of_node(it, node, "Excluded"),
-        Event::Attached { address, id, pod } => attached(it, id, *address, pod),
-        Event::Detached { id, had } => detached(it, id, had.as_ref()),
+        Event::Drained { node, .. } => fill_node_event(it, node, "Drained"),
+        Event::Fenced { node } => fill_node_event(it, node, "Fenced"),
+        Event::AgentAccepted { node, .. } => fill_node_event(it, node, "AgentAccepted"),
+        Event::AgentRemoved { node } => fill_node_event(it, node, "AgentRemoved"),
+        Event::SessionBegun { node, .. } => fill_node_event(it, node, "SessionBegun"),
+        Event::SessionChanged { node, .. } => fill_node_event(it, node, "SessionChanged"),
+        Event::SessionEnded { node } => fill_node_event(it, node, "SessionEnded"),
+        Event::Excluded { node, .. } => fill_node_event(it, node, "Excluded"),
+        Event::Attached { address, id, pod } => fill_attached_event(it, id, *address, pod),
+        Event::Detached { id, had } => fill_detached_event(it, id, had.as_ref()),
         Event::Retired { pool, .. } => {
             it.pool = Some(pool.to_string());
             "Retired"
         }
         Event::Conflict(Conflict { address, pool, claimed_by, why }) => {
-            concern(it, *address, Some(pool), Some(claimed_by));
+            set_address(it, *address, Some(pool), Some(claimed_by));
             it.why = Some(why.code().to_owned());
             "Conflict"
         }
-        Event::Declined { address, pod, node, mac, .. } => declined(it, *address, pod, node, mac),
+        Event::Declined { address, pod, node, mac, .. } => fill_decline_event(it, *address, pod, node, mac),
         Event::Settings => "Settings",
         Event::Liveness(_) => "Liveness",
         Event::Witnesses { .. } => "Witnesses",
@@ -196,7 +196,7 @@ fn fill(it: &mut v1::Change, event: &Event) -> &'static str {
     }
 }
 
-fn why(reason: MoveReason) -> &'static str {
+fn describe_move_reason(reason: MoveReason) -> &'static str {
     match reason {
         MoveReason::Homeless => "it was unassigned",
         MoveReason::NodeNotReady => "its Node is not ready",
@@ -213,14 +213,14 @@ fn why(reason: MoveReason) -> &'static str {
     }
 }
 
-fn witnesses(nodes: &[Name]) -> String {
+fn describe_witnesses(nodes: &[Name]) -> String {
     if nodes.is_empty() {
         return "no Node is a witness".to_owned();
     }
     format!("the witnesses are {}", nodes.join(", "))
 }
 
-fn excluded(node: &Name, pools: &BTreeSet<Name>) -> String {
+fn describe_exclusion(node: &Name, pools: &BTreeSet<Name>) -> String {
     if pools.is_empty() {
         return format!("Node {node} is no longer excluded from any ExternalIPPool");
     }
@@ -228,19 +228,19 @@ fn excluded(node: &Name, pools: &BTreeSet<Name>) -> String {
     format!("Node {node} is excluded from ExternalIPPool {}", pools.join(", "))
 }
 
-fn text(event: &Event) -> String {
+fn describe_event(event: &Event) -> String {
     match event {
-        Event::Put(object) => format!("{} declared", named(object, None)),
-        Event::Deleted(object) => format!("{} deleted", named(object, None)),
+        Event::Put(object) => format!("{} declared", format_object(object, None)),
+        Event::Deleted(object) => format!("{} deleted", format_object(object, None)),
         Event::Waits { object, item, waiting } => {
             let reasons: Vec<String> = waiting.iter().map(Waiting::to_string).collect();
-            format!("{} is waiting: {}", named(object, *item), reasons.join("; "))
+            format!("{} is waiting: {}", format_object(object, *item), reasons.join("; "))
         }
-        Event::Met { object, item } => format!("{} is no longer waiting", named(object, *item)),
+        Event::Met { object, item } => format!("{} is no longer waiting", format_object(object, *item)),
         Event::Granted { address, pool, holder } => format!("{address} in {pool} allocated to {holder}"),
-        Event::Transferred { address, pool, from, to } => transferred(*address, pool, from, to),
+        Event::Transferred { address, pool, from, to } => describe_transfer(*address, pool, from, to),
         Event::Released { address, pool, holder, cooling_until } => {
-            format!("{address} in {pool} released by {holder}{}", cooling(*cooling_until))
+            format!("{address} in {pool} released by {holder}{}", format_cool_down(*cooling_until))
         }
         Event::Bound { id, ordinal, pod } => {
             format!("Pod {}/{} bound to StatefulSet {id} ordinal {ordinal}", pod.namespace, pod.name)
@@ -260,16 +260,16 @@ fn text(event: &Event) -> String {
             format!("{address} may still be in use by deleted Pod {}/{} on {node}", pod.namespace, pod.name)
         }
         Event::PodsEnded { address, cooling_until } => {
-            format!("{address} is no longer in use by deleted Pods{}", cooling(*cooling_until))
+            format!("{address} is no longer in use by deleted Pods{}", format_cool_down(*cooling_until))
         }
         Event::Placed { address, egress, from: None, to, why: reason } => {
-            format!("Egress {egress}: {address} assigned to Node {to}: {}", why(*reason))
+            format!("Egress {egress}: {address} assigned to Node {to}: {}", describe_move_reason(*reason))
         }
         Event::Placed { address, egress, from: Some(from), to, why: reason } => {
-            format!("Egress {egress}: {address} moved from Node {from} to Node {to}: {}", why(*reason))
+            format!("Egress {egress}: {address} moved from Node {from} to Node {to}: {}", describe_move_reason(*reason))
         }
         Event::Unplaced { address, egress, from, why: reason } => {
-            format!("Egress {egress}: {address} unassigned from Node {from}: {}", why(*reason))
+            format!("Egress {egress}: {address} unassigned from Node {from}: {}", describe_move_reason(*reason))
         }
         Event::Pinned { address, egress, pinned } => {
             format!("Egress {egress}: {address} {}", if *pinned { "pinned" } else { "unpinned" })
@@ -277,11 +277,15 @@ fn text(event: &Event) -> String {
         Event::Fenced { node } => format!("Node {node} fenced: its Pods count as stopped"),
         Event::AgentAccepted { node, .. } => format!("agent registered for Node {node}"),
         Event::AgentRemoved { node } => format!("agent unregistered from Node {node}"),
-        Event::SessionBegun { node, session } => format!("the session of Node {node} began: {}", terms(session)),
-        Event::SessionChanged { node, session } => format!("the session of Node {node} changed: {}", terms(session)),
+        Event::SessionBegun { node, session } => {
+            format!("the session of Node {node} began: {}", describe_session(session))
+        }
+        Event::SessionChanged { node, session } => {
+            format!("the session of Node {node} changed: {}", describe_session(session))
+        }
         Event::SessionEnded { node } => format!("the session of Node {node} ended"),
-        Event::Witnesses { nodes } => witnesses(nodes),
-        Event::Excluded { node, pools } => excluded(node, pools),
+        Event::Witnesses { nodes } => describe_witnesses(nodes),
+        Event::Excluded { node, pools } => describe_exclusion(node, pools),
         Event::Liveness(Liveness::Kubelet) => "a Node is now live if it is ready".to_owned(),
         Event::Liveness(Liveness::Session) => "a Node is now live if it has an active session".to_owned(),
         Event::Liveness(Liveness::Both) => "a Node is now live if it is ready and has an active session".to_owned(),
@@ -305,7 +309,7 @@ fn text(event: &Event) -> String {
                 "{address} declined by Pod {}/{}: host {mac} has it{}",
                 pod.namespace,
                 pod.name,
-                cooling(*cooling_until)
+                format_cool_down(*cooling_until)
             )
         }
         Event::Settings => "settings changed".to_owned(),
@@ -323,16 +327,16 @@ fn text(event: &Event) -> String {
     }
 }
 
-fn terms(session: &Session) -> String {
+fn describe_session(session: &Session) -> String {
     format!("{}, with a lease of {} ms", session.state.name(), session.lease)
 }
 
-fn cooling(until: Option<Millis>) -> String {
+fn format_cool_down(until: Option<Millis>) -> String {
     until.map(|until| format!(", in cool-down until {}", time(until))).unwrap_or_default()
 }
 
 /// The holder may be the same, with a new UID, pool, or role of the address.
-fn transferred(address: IpAddr, pool: &PoolId, from: &Holder, to: &Holder) -> String {
+fn describe_transfer(address: IpAddr, pool: &PoolId, from: &Holder, to: &Holder) -> String {
     match (from, to) {
         (Holder::Ordinal { former, .. }, Holder::Ordinal { former: is_former, .. })
             if from.to_string() == to.to_string() && former != is_former =>
@@ -359,7 +363,7 @@ fn transferred(address: IpAddr, pool: &PoolId, from: &Holder, to: &Holder) -> St
 }
 
 /// Formats an object's kind and name, and an Egress's item number unless it is the first.
-fn named(object: &ObjectId, item: Option<u32>) -> String {
+fn format_object(object: &ObjectId, item: Option<u32>) -> String {
     let (kind, name) = kind_and_name(object);
     let item = item.filter(|item| *item > 0).map(|item| format!(" item {item}"));
     format!("{kind} {name}{}", item.unwrap_or_default())
@@ -431,7 +435,7 @@ mod tests {
             (named("vm", "1"), ordinal(3, false), "passed from vm to StatefulSet db/pg ordinal 3"),
         ] {
             let event = Event::Transferred { address: [10, 0, 0, 7].into(), pool: pool.clone(), from, to };
-            assert_eq!(text(&event), format!("10.0.0.7 {expected}"));
+            assert_eq!(describe_event(&event), format!("10.0.0.7 {expected}"));
         }
     }
 }

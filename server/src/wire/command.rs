@@ -12,7 +12,7 @@ use holdfast_statemachine::command::{
 use holdfast_statemachine::row::{Policy, PoolId, PoolKind};
 use holdfast_statemachine::{Action, Millis, Name, Range, Source};
 
-use super::fields::{name, name_or_empty, required, set, text, texts};
+use super::fields::{name, name_or_empty, parse_required, parse_text, parse_texts, required};
 use super::invalid::{Invalid, Within};
 use super::message::Wire;
 use super::words::retention;
@@ -74,7 +74,7 @@ macro_rules! actions {
             fn to_message(&self) -> v1::Command {
                 let action = match self {
                     $(Action::$action(it) => Some(v1::command::Action::$action(it.to_message())),)*
-                    Action::Extended(it) => Some(extended(it)),
+                    Action::Extended(it) => Some(encode_extended(it)),
                     // Only the bridge and the leader propose these, inside the process. The empty message is refused as
                     // a command.
                     _ => None,
@@ -84,8 +84,8 @@ macro_rules! actions {
 
             fn from_message(message: v1::Command) -> Result<Action, Invalid> {
                 match required("action", message.action)? {
-                    v1::command::Action::PutPool(it) if !it.exclude.is_empty() => pool_excluding(it).within("put_pool"),
-                    v1::command::Action::PutNode(it) if !it.addresses.is_empty() => node_at(it).within("put_node"),
+                    v1::command::Action::PutPool(it) if !it.exclude.is_empty() => parse_pool_with_exclusions(it).within("put_pool"),
+                    v1::command::Action::PutNode(it) if !it.addresses.is_empty() => parse_node_with_addresses(it).within("put_node"),
                     v1::command::Action::PutEgress(it) if it.zonal => {
                         Wire::from_message(it).within("put_egress").map(Extended::ZonalEgress).map(Action::Extended)
                     }
@@ -114,23 +114,23 @@ words! {
 }
 
 mirrored! {
-    Subnet = v1::Subnet { gateway by text, prefix_length, vlan }
+    Subnet = v1::Subnet { gateway by parse_text, prefix_length, vlan }
     Selector = v1::Selector { match_labels, match_expressions }
-    Requirement = v1::selector::Requirement { key by text, operator, values by texts }
-    DeletePool = v1::DeletePool { pool by set, uid by name_or_empty }
-    Reserve = v1::Reserve { id by set, uid by name_or_empty, spec by set }
+    Requirement = v1::selector::Requirement { key by parse_text, operator, values by parse_texts }
+    DeletePool = v1::DeletePool { pool by parse_required, uid by name_or_empty }
+    Reserve = v1::Reserve { id by parse_required, uid by name_or_empty, spec by parse_required }
     ReserveSpec = v1::ReserveSpec {
         start, replicas, pools, fixed, headroom, contiguity, when_scaled, when_deleted, rolled_out, namespace_labels
     }
-    ReleaseReservation = v1::ReleaseReservation { id by set, uid by name_or_empty }
-    ReleaseRetained = v1::ReleaseRetained { id by set, ordinal }
-    Tenants = v1::Tenants { namespaces by namespace_selector, quota }
-    Grant = v1::Grant { owner by set, kind, pools, addresses }
-    ReleaseGrant = v1::ReleaseGrant { owner by set, uid by name_or_empty, revision }
-    PutEgress = v1::PutEgress { name, uid by name_or_empty, created, plural, items, rest by egress_rest } + zonal
+    ReleaseReservation = v1::ReleaseReservation { id by parse_required, uid by name_or_empty }
+    ReleaseRetained = v1::ReleaseRetained { id by parse_required, ordinal }
+    Tenants = v1::Tenants { namespaces by parse_namespace_selector, quota }
+    Grant = v1::Grant { owner by parse_required, kind, pools, addresses }
+    ReleaseGrant = v1::ReleaseGrant { owner by parse_required, uid by name_or_empty, revision }
+    PutEgress = v1::PutEgress { name, uid by name_or_empty, created, plural, items, rest by parse_egress_rest } + zonal
     EgressItem = v1::EgressItem { pool, address }
     DeleteEgress = v1::DeleteEgress { name, uid by name_or_empty }
-    PutNode = v1::PutNode { name, uid by name_or_empty, labels, ready, capacity, kubelet by kubelet } + addresses
+    PutNode = v1::PutNode { name, uid by name_or_empty, labels, ready, capacity, kubelet by parse_kubelet_state } + addresses
     DeleteNode = v1::DeleteNode { name, uid by name_or_empty }
     Drain = v1::Drain { node, force }
     Undrain = v1::Undrain { node }
@@ -140,7 +140,7 @@ mirrored! {
     Rebalance = v1::Rebalance { max_moves, at }
 }
 
-fn extended(extended: &Extended) -> v1::command::Action {
+fn encode_extended(extended: &Extended) -> v1::command::Action {
     match extended {
         Extended::Pool { put, exclude } => {
             let exclude = exclude.iter().map(|range| format!("{}-{}", range.first(), range.last())).collect();
@@ -153,23 +153,23 @@ fn extended(extended: &Extended) -> v1::command::Action {
     }
 }
 
-fn pool_excluding(message: v1::PutPool) -> Result<Action, Invalid> {
+fn parse_pool_with_exclusions(message: v1::PutPool) -> Result<Action, Invalid> {
     let exclude: Vec<Range> = annotations::exclude(&message.exclude.join(","))
         .map_err(|fault| Invalid::new("exclude", fault.value, fault.allowed))?;
     Ok(Action::pool_excluding(PutPool::from_message(message)?, exclude))
 }
 
-fn node_at(mut message: v1::PutNode) -> Result<Action, Invalid> {
+fn parse_node_with_addresses(mut message: v1::PutNode) -> Result<Action, Invalid> {
     let addresses = Wire::from_message(std::mem::take(&mut message.addresses)).within("addresses")?;
     Ok(Action::node_at(PutNode::from_message(message)?, addresses))
 }
 
-fn egress_rest(rest: String) -> Result<Name, Invalid> {
+fn parse_egress_rest(rest: String) -> Result<Name, Invalid> {
     check_egress_limits(&rest).map_err(|fault| Invalid::new("", fault.value, fault.allowed))?;
     Ok(rest.into())
 }
 
-fn namespace_selector(message: Option<v1::Selector>) -> Result<Selector, Invalid> {
+fn parse_namespace_selector(message: Option<v1::Selector>) -> Result<Selector, Invalid> {
     let selector = Selector::from_message(message.unwrap_or_default())?;
     // No way of writing the selector is shorter than this.
     let (bytes, most) = (selector.to_string().replace(' ', "").len(), annotations::SELECTOR_MAX);
@@ -180,7 +180,7 @@ fn namespace_selector(message: Option<v1::Selector>) -> Result<Selector, Invalid
 }
 
 /// Parses the kubelet's state, which decides whether deleted Pods count as stopped. The default is `ready`.
-fn kubelet(message: String) -> Result<Kubelet, Invalid> {
+fn parse_kubelet_state(message: String) -> Result<Kubelet, Invalid> {
     if message.is_empty() { Ok(Kubelet::Ready) } else { Kubelet::from_message(message) }
 }
 
@@ -224,12 +224,12 @@ impl Wire for StatefulSetId {
     }
 
     fn from_message(message: v1::Reference) -> Result<StatefulSetId, Invalid> {
-        let (namespace, name) = namespaced(message)?;
+        let (namespace, name) = parse_namespaced_name(message)?;
         Ok(StatefulSetId { namespace, name })
     }
 }
 
-pub(super) fn namespaced(message: v1::Reference) -> Result<(Name, Name), Invalid> {
+pub(super) fn parse_namespaced_name(message: v1::Reference) -> Result<(Name, Name), Invalid> {
     Ok((name("namespace", message.namespace)?, name("name", message.name)?))
 }
 
@@ -257,7 +257,7 @@ impl Wire for ObjectId {
             "StatefulSet" => ObjectId::Reservation(StatefulSetId::from_message(message)?),
             "Egress" => ObjectId::Egress(name("name", message.name)?),
             "Node" => ObjectId::Node(name("name", message.name)?),
-            "Pod" => namespaced(message).map(|(namespace, name)| ObjectId::Pod(namespace, name))?,
+            "Pod" => parse_namespaced_name(message).map(|(namespace, name)| ObjectId::Pod(namespace, name))?,
             "IPPool" | "ExternalIPPool" => ObjectId::Pool(PoolId::from_message(message)?),
             _ => {
                 let allowed = "IPPool, ExternalIPPool, StatefulSet, Pod, Egress, Node";
@@ -291,12 +291,12 @@ impl Wire for PutPool {
         }
         let cool_down = Some(message.cool_down).filter(|text| !text.is_empty());
         Ok(PutPool {
-            pool: set(message.pool).within("pool")?,
+            pool: parse_required(message.pool).within("pool")?,
             uid: name_or_empty(message.uid).within("uid")?,
             ranges: Wire::from_message(message.ranges).within("ranges")?,
             subnet: Wire::from_message(message.subnet).within("subnet")?,
             node_selector: Selector::from_message(message.node_selector.unwrap_or_default()).within("node_selector")?,
-            cool_down: cool_down.map(|text| span("cool_down", text)).transpose()?.unwrap_or_default(),
+            cool_down: cool_down.map(|text| parse_duration("cool_down", text)).transpose()?.unwrap_or_default(),
             strict: message.strict,
             tenants: Tenants::from_message(message.tenants.unwrap_or_default()).within("tenants")?,
         })
@@ -304,7 +304,7 @@ impl Wire for PutPool {
 }
 
 /// Parses a duration in the annotations' format.
-fn span(field: &str, text: String) -> Result<Millis, Invalid> {
+fn parse_duration(field: &str, text: String) -> Result<Millis, Invalid> {
     duration::parse(&text).ok_or_else(|| Invalid::new(field, text, duration::ALLOWED))
 }
 
@@ -322,12 +322,15 @@ impl Wire for RangeSpec {
 
     fn from_message(message: v1::RangeSpec) -> Result<RangeSpec, Invalid> {
         if message.cidr.is_empty() {
-            return Ok(RangeSpec::StartEnd(text(message.start).within("start")?, text(message.end).within("end")?));
+            return Ok(RangeSpec::StartEnd(
+                parse_text(message.start).within("start")?,
+                parse_text(message.end).within("end")?,
+            ));
         }
         if !message.start.is_empty() || !message.end.is_empty() {
             return Err(Invalid::new("cidr", message.cidr, "either cidr, or start and end"));
         }
-        text(message.cidr).within("cidr").map(RangeSpec::Cidr)
+        parse_text(message.cidr).within("cidr").map(RangeSpec::Cidr)
     }
 }
 
@@ -402,7 +405,7 @@ impl Wire for OwnerRef {
 
     fn from_message(message: v1::Reference) -> Result<OwnerRef, Invalid> {
         match message.kind.as_str() {
-            "Pod" => namespaced(message).map(|(namespace, name)| OwnerRef::Pod(namespace, name)),
+            "Pod" => parse_namespaced_name(message).map(|(namespace, name)| OwnerRef::Pod(namespace, name)),
             "Owner" | "" => name("name", message.name).map(OwnerRef::Named),
             _ => Err(Invalid::new("kind", message.kind, "Owner, Pod")),
         }
@@ -429,8 +432,9 @@ impl Wire for PutSettings {
 
     fn from_message(message: v1::PutSettings) -> Result<PutSettings, Invalid> {
         let settings = message.settings.unwrap_or_default();
-        let age = settings.history_age.map(|text| span("settings.history_age", text)).transpose()?;
-        let lost_pod_age = settings.lost_pod_age.map(|text| span("settings.lost_pod_age", text)).transpose()?;
+        let age = settings.history_age.map(|text| parse_duration("settings.history_age", text)).transpose()?;
+        let lost_pod_age =
+            settings.lost_pod_age.map(|text| parse_duration("settings.lost_pod_age", text)).transpose()?;
         Ok(PutSettings {
             policy: Wire::from_message(settings.policy).within("settings.policy")?,
             default_capacity: settings.default_capacity,
@@ -460,7 +464,7 @@ impl Wire for Sweep {
 
     fn from_message(message: v1::Sweep) -> Result<Sweep, Invalid> {
         let gone = Gone {
-            object: set(message.object).within("object")?,
+            object: parse_required(message.object).within("object")?,
             uid: name_or_empty(message.uid).within("uid")?,
             unchanged_since: message.unchanged_since,
         };

@@ -64,7 +64,7 @@ impl Wire for BTreeMap<Name, Name> {
     }
 
     fn from_message(message: Self::Message) -> Result<Self, Invalid> {
-        message.into_iter().map(|(key, value)| Ok((text(key)?, text(value)?))).collect()
+        message.into_iter().map(|(key, value)| Ok((parse_text(key)?, parse_text(value)?))).collect()
     }
 }
 
@@ -88,12 +88,12 @@ impl<T: Wire> Wire for Vec<T> {
     }
 
     fn from_message(message: Self::Message) -> Result<Self, Invalid> {
-        each(message, T::from_message)
+        parse_each(message, T::from_message)
     }
 }
 
 /// Parses every item of a repeated field.
-fn each<M, T>(items: Vec<M>, read: impl Fn(M) -> Result<T, Invalid>) -> Result<Vec<T>, Invalid> {
+fn parse_each<M, T>(items: Vec<M>, read: impl Fn(M) -> Result<T, Invalid>) -> Result<Vec<T>, Invalid> {
     items.into_iter().enumerate().map(|(at, item)| read(item).within(&format!("[{at}]"))).collect()
 }
 
@@ -102,7 +102,7 @@ pub fn required<M>(field: &str, message: Option<M>) -> Result<M, Invalid> {
     message.ok_or_else(|| Invalid::new(field, "", "must be set"))
 }
 
-pub fn set<T: Wire>(message: Option<T::Message>) -> Result<T, Invalid> {
+pub fn parse_required<T: Wire>(message: Option<T::Message>) -> Result<T, Invalid> {
     T::from_message(required("", message)?)
 }
 
@@ -125,15 +125,15 @@ pub fn host_and_port(field: &str, value: String) -> Result<String, Invalid> {
 }
 
 /// Validates a text that is not a name: at most 1,024 bytes without control characters.
-pub fn text(value: String) -> Result<Name, Invalid> {
+pub fn parse_text(value: String) -> Result<Name, Invalid> {
     if value.len() > TEXT_MAX || value.chars().any(char::is_control) {
         return Err(Invalid::new("", value, format!("at most {TEXT_MAX} bytes without control characters")));
     }
     Ok(Name::from(value))
 }
 
-pub fn texts(values: Vec<String>) -> Result<Vec<Name>, Invalid> {
-    each(values, text)
+pub fn parse_texts(values: Vec<String>) -> Result<Vec<Name>, Invalid> {
+    parse_each(values, parse_text)
 }
 
 /// Parses an IP address.

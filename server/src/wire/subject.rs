@@ -7,8 +7,8 @@ use holdfast_statemachine::command::StatefulSetId;
 use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{Name, PoolId, PoolKind};
 
-use super::command::namespaced;
-use super::fields::{address, name, text};
+use super::command::parse_namespaced_name;
+use super::fields::{address, name, parse_text};
 use super::invalid::{Invalid, Within};
 use super::message::Wire;
 
@@ -47,11 +47,11 @@ impl Subject {
                 let ordinal = message.ordinal;
                 Subject::Reservation(StatefulSetId::from_message(message)?, ordinal)
             }
-            "Pod" => namespaced(message).map(|(namespace, name)| Subject::Pod(namespace, name))?,
+            "Pod" => parse_namespaced_name(message).map(|(namespace, name)| Subject::Pod(namespace, name))?,
             "Egress" => Subject::Egress(name("name", message.name)?),
             "Node" => Subject::Node(name("name", message.name)?),
             "Owner" => Subject::Owner(name("name", message.name)?),
-            "Observed" => Subject::Observed(text(message.name).within("name")?),
+            "Observed" => Subject::Observed(parse_text(message.name).within("name")?),
             _ => {
                 let allowed = "Address, Pool, IPPool, ExternalIPPool, StatefulSet, Pod, Egress, Node, Owner, Observed";
                 return Err(Invalid::new("kind", message.kind, allowed));

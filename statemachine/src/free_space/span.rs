@@ -27,9 +27,9 @@ pub(super) struct Span {
     headroom: u128,
     /// `free` without `leaving`. It is built when the two first differ, and then kept, because building it copies
     /// `free`.
-    staying: Option<RunSet>,
+    non_leaving: Option<RunSet>,
     /// `non_leaving` without `cooling`. Built lazily, too.
-    warm: Option<RunSet>,
+    non_cooling: Option<RunSet>,
     /// `non_cooling` without headroom. Built lazily, too.
     clear: Option<RunSet>,
 }
@@ -71,8 +71,8 @@ impl Span {
             leaving: RunSet::new(),
             tails: BTreeMap::new(),
             headroom: 0,
-            staying: None,
-            warm: None,
+            non_leaving: None,
+            non_cooling: None,
             clear: None,
         }
     }
@@ -81,28 +81,28 @@ impl Span {
         self.headroom
     }
 
-    pub(super) fn held_leaving(&self) -> u128 {
+    pub(super) fn count_held_leaving(&self) -> u128 {
         let mut idle = RunSet::new();
         for (first, last) in self.leaving.runs() {
-            insert_common(&mut idle, &self.idle, first, last);
+            insert_intersection(&mut idle, &self.idle, first, last);
         }
-        self.leaving.count() - (self.free.count() - self.staying().count()) - idle.count()
+        self.leaving.count() - (self.free.count() - self.non_leaving().count()) - idle.count()
     }
 
-    fn staying(&self) -> &RunSet {
-        self.staying.as_ref().unwrap_or(&self.free)
+    fn non_leaving(&self) -> &RunSet {
+        self.non_leaving.as_ref().unwrap_or(&self.free)
     }
 
-    fn warm(&self) -> &RunSet {
-        self.warm.as_ref().unwrap_or_else(|| self.staying())
+    fn non_cooling(&self) -> &RunSet {
+        self.non_cooling.as_ref().unwrap_or_else(|| self.non_leaving())
     }
 
     /// The addresses that a pass may take.
     pub(super) fn layer(&self, pass: Pass) -> &RunSet {
         match pass {
-            Pass::Clear => self.clear.as_ref().unwrap_or_else(|| self.warm()),
-            Pass::Headroom => self.warm(),
-            Pass::Cooling => self.staying(),
+            Pass::Clear => self.clear.as_ref().unwrap_or_else(|| self.non_cooling()),
+            Pass::Headroom => self.non_cooling(),
+            Pass::Cooling => self.non_leaving(),
             Pass::Leaving => &self.free,
         }
     }
@@ -116,7 +116,7 @@ impl Span {
         }
         let own_headroom: Vec<(u128, u128)> = if pass == Pass::Clear {
             let inside = own.tails.iter().filter(|last| self.range.contains(**last));
-            inside.filter_map(|last| self.headroom_behind(number(*last))).collect()
+            inside.filter_map(|last| self.headroom_after(number(*last))).collect()
         } else {
             Vec::new()
         };
@@ -125,7 +125,7 @@ impl Span {
             .iter()
             .filter(|address| self.range.contains(**address))
             .map(|address| number(*address))
-            .filter(|x| self.staying().contains(*x))
+            .filter(|x| self.non_leaving().contains(*x))
             .filter(|x| pass == Pass::Headroom || self.headroom_owner(*x).is_none_or(|of| own.headroom_of == Some(of)))
             .collect();
         if own_headroom.is_empty() && cooled.is_empty() {
@@ -133,7 +133,7 @@ impl Span {
         }
         let mut whole = layer.clone();
         for (first, last) in own_headroom {
-            insert_common(&mut whole, self.warm(), first, last);
+            insert_intersection(&mut whole, self.non_cooling(), first, last);
         }
         for x in cooled {
             whole.insert(x, x);
@@ -146,46 +146,46 @@ impl Span {
         if !self.free.remove(x, x) && !self.idle.remove(x, x) {
             return false;
         }
-        for layer in [&mut self.staying, &mut self.warm, &mut self.clear].into_iter().flatten() {
+        for layer in [&mut self.non_leaving, &mut self.non_cooling, &mut self.clear].into_iter().flatten() {
             layer.remove(x, x);
         }
-        if let Some(last) = self.tail_before(x) {
-            self.mark(last);
+        if let Some(last) = self.find_covering_tail(x) {
+            self.update_headroom(last);
         }
-        self.mark(x);
+        self.update_headroom(x);
         true
     }
 
     /// Returns `false` if the address was free already.
     pub(super) fn release(&mut self, x: u128) -> bool {
         // There is no headroom after an address that is not held.
-        self.unmark(x);
+        self.clear_headroom(x);
         if self.withheld.contains(x) {
             return self.idle.insert(x, x);
         }
         if !self.free.insert(x, x) {
             return false;
         }
-        self.open(x);
+        self.add_to_layers(x);
         let run = self.free.run_at(x);
         if let Some(before) = run.and_then(|(first, _)| first.checked_sub(1)) {
-            self.mark(before);
+            self.update_headroom(before);
         }
         true
     }
 
     /// Puts a free address into the layers to which it belongs. It must not be marked as headroom yet.
-    fn open(&mut self, x: u128) {
+    fn add_to_layers(&mut self, x: u128) {
         if self.leaving.contains(x) {
             return;
         }
-        if let Some(layer) = &mut self.staying {
+        if let Some(layer) = &mut self.non_leaving {
             layer.insert(x, x);
         }
         if self.cooling.contains(x) {
             return;
         }
-        if let Some(layer) = &mut self.warm {
+        if let Some(layer) = &mut self.non_cooling {
             layer.insert(x, x);
         }
         if self.headroom_owner(x).is_none()
@@ -195,18 +195,18 @@ impl Span {
         }
     }
 
-    pub(super) fn cool(&mut self, x: u128) {
+    pub(super) fn start_cooling(&mut self, x: u128) {
         self.cooling.insert(x, x);
-        let below = self.staying.as_ref().unwrap_or(&self.free);
-        self.warm.get_or_insert_with(|| below.clone()).remove(x, x);
+        let below = self.non_leaving.as_ref().unwrap_or(&self.free);
+        self.non_cooling.get_or_insert_with(|| below.clone()).remove(x, x);
         if let Some(layer) = &mut self.clear {
             layer.remove(x, x);
         }
     }
 
-    pub(super) fn uncool(&mut self, x: u128) {
+    pub(super) fn end_cooling(&mut self, x: u128) {
         if self.cooling.remove(x, x) && self.free.contains(x) {
-            self.open(x);
+            self.add_to_layers(x);
         }
     }
 
@@ -218,7 +218,7 @@ impl Span {
         for (first, last) in parts {
             self.leaving.insert(*first, *last);
         }
-        self.make_layers();
+        self.rebuild_layers();
     }
 
     /// Replaces the set of withheld addresses. Returns whether it changed.
@@ -230,18 +230,18 @@ impl Span {
             self.free.insert(first, last);
         }
         for (first, last) in withheld.runs() {
-            insert_common(&mut self.idle, &self.free, first, last);
+            insert_intersection(&mut self.idle, &self.free, first, last);
             self.free.remove(first, last);
         }
         self.withheld = withheld;
         // Headroom ends before the first address that is not free, so all of it is marked again.
         let tails: Vec<u128> = self.tails.keys().copied().collect();
         for last in &tails {
-            self.set_marked(*last, 0);
+            self.set_headroom_len(*last, 0);
         }
-        self.make_layers();
+        self.rebuild_layers();
         for last in tails {
-            self.mark(last);
+            self.update_headroom(last);
         }
         true
     }
@@ -254,71 +254,71 @@ impl Span {
             self.idle.insert(x, x);
         } else if !is_withheld && self.idle.remove(x, x) {
             self.release(x);
-            self.mark(x);
+            self.update_headroom(x);
         }
         is_changed
     }
 
-    fn make_layers(&mut self) {
-        let mut staying = self.free.clone();
+    fn rebuild_layers(&mut self) {
+        let mut non_leaving = self.free.clone();
         for (first, last) in self.leaving.runs() {
-            staying.remove(first, last);
+            non_leaving.remove(first, last);
         }
-        let mut warm = staying.clone();
+        let mut non_cooling = non_leaving.clone();
         for (first, last) in self.cooling.runs() {
-            warm.remove(first, last);
+            non_cooling.remove(first, last);
         }
-        let mut clear = warm.clone();
+        let mut clear = non_cooling.clone();
         for (last, tail) in self.tails.iter().filter(|(_, tail)| tail.marked > 0) {
             clear.remove(last + 1, last + tail.marked);
         }
-        (self.staying, self.warm, self.clear) = (Some(staying), Some(warm), Some(clear));
+        (self.non_leaving, self.non_cooling, self.clear) = (Some(non_leaving), Some(non_cooling), Some(clear));
     }
 
     pub(super) fn set_tail(&mut self, last: u128, owner: &StatefulSetId, want: u32) {
-        self.unmark(last);
+        self.clear_headroom(last);
         if want > 0 {
             self.tails.insert(last, Tail { owner: owner.clone(), want, marked: 0 });
-            self.mark(last);
+            self.update_headroom(last);
         } else {
             self.tails.remove(&last);
         }
     }
 
     pub(super) fn remove_tail(&mut self, last: u128) {
-        self.unmark(last);
+        self.clear_headroom(last);
         self.tails.remove(&last);
     }
 
     pub(super) fn headroom_owner(&self, x: u128) -> Option<&StatefulSetId> {
-        let tail = &self.tails[&self.tail_before(x)?];
+        let tail = &self.tails[&self.find_covering_tail(x)?];
         Some(&tail.owner)
     }
 
     /// The tail in whose headroom an address lies. Headroom never reaches beyond an address that is held.
-    fn tail_before(&self, x: u128) -> Option<u128> {
+    fn find_covering_tail(&self, x: u128) -> Option<u128> {
         let mut before = self.tails.range(..x).rev();
         let (last, tail) = before.find(|(last, tail)| tail.marked > 0 || !self.free.contains(**last))?;
         (last + tail.marked >= x).then_some(*last)
     }
 
-    pub(super) fn headroom_behind(&self, last: u128) -> Option<(u128, u128)> {
+    pub(super) fn headroom_after(&self, last: u128) -> Option<(u128, u128)> {
         let tail = self.tails.get(&last).filter(|tail| tail.marked > 0)?;
         Some((last + 1, last + tail.marked))
     }
 
-    pub(super) fn is_open_behind(&self, last: u128, count: u128) -> bool {
+    pub(super) fn is_available_after(&self, last: u128, count: u128) -> bool {
         let own = self.tails.get(&last).map_or(0, |tail| tail.marked).min(count);
         let in_layer = |layer: &RunSet, from: u128, count: u128| {
             let to = from.checked_add(count);
             let run = from.checked_add(1).and_then(|next| layer.run_at(next));
             count == 0 || run.zip(to).is_some_and(|((_, end), to)| end >= to)
         };
-        in_layer(self.warm(), last, own) && in_layer(self.layer(Pass::Clear), last + own, count - own)
+        in_layer(self.non_cooling(), last, own) && in_layer(self.layer(Pass::Clear), last + own, count - own)
     }
 
     /// Recomputes the headroom after a tail: the addresses wanted, up to the next held one.
-    fn mark(&mut self, last: u128) {
+    fn update_headroom(&mut self, last: u128) {
         let Some(tail) = self.tails.get(&last) else { return };
         let (before, want) = (tail.marked, u128::from(tail.want));
         let free_behind = match last.checked_add(1).and_then(|next| self.free.run_at(next)) {
@@ -327,40 +327,40 @@ impl Span {
         };
         let now = want.min(free_behind);
         if now > before {
-            let below = self.warm.as_ref().or(self.staying.as_ref()).unwrap_or(&self.free);
+            let below = self.non_cooling.as_ref().or(self.non_leaving.as_ref()).unwrap_or(&self.free);
             self.clear.get_or_insert_with(|| below.clone()).remove(last + before + 1, last + now);
         }
-        self.set_marked(last, now);
+        self.set_headroom_len(last, now);
         if now < before {
-            self.give_back(last + now + 1, last + before);
+            self.release_headroom(last + now + 1, last + before);
         }
     }
 
-    fn unmark(&mut self, last: u128) {
+    fn clear_headroom(&mut self, last: u128) {
         let before = self.tails.get(&last).map_or(0, |tail| tail.marked);
         if before > 0 {
-            self.set_marked(last, 0);
-            self.give_back(last + 1, last + before);
+            self.set_headroom_len(last, 0);
+            self.release_headroom(last + 1, last + before);
         }
     }
 
-    fn set_marked(&mut self, last: u128, marked: u128) {
+    fn set_headroom_len(&mut self, last: u128, marked: u128) {
         if let Some(tail) = self.tails.get_mut(&last) {
             self.headroom = self.headroom - tail.marked + marked;
             tail.marked = marked;
         }
     }
 
-    fn give_back(&mut self, first: u128, last: u128) {
+    fn release_headroom(&mut self, first: u128, last: u128) {
         if let Some(mut clear) = self.clear.take() {
-            insert_common(&mut clear, self.warm(), first, last);
+            insert_intersection(&mut clear, self.non_cooling(), first, last);
             self.clear = Some(clear);
         }
     }
 }
 
 /// Adds the members of `other` in `first..=last` to `set`.
-fn insert_common(set: &mut RunSet, other: &RunSet, first: u128, last: u128) {
+fn insert_intersection(set: &mut RunSet, other: &RunSet, first: u128, last: u128) {
     let mut from = Some(first);
     while let Some((run_first, run_last)) = from.and_then(|from| other.run_from(from))
         && run_first <= last

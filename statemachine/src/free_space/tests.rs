@@ -175,7 +175,7 @@ fn do_both(space: &mut FreeSpace, naive: &mut Naive, base: IpAddr, step: &Step) 
             naive.at(address(at)).into_iter().for_each(|flags| flags.cooling = true);
         }
         Step::Uncool(at) => {
-            space.uncool(address(at), since(address(at)));
+            space.end_cooling(address(at), since(address(at)));
             naive.at(address(at)).into_iter().for_each(|flags| flags.cooling = false);
         }
         Step::Tail(at, want) => {

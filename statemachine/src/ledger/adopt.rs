@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use super::derived::holders::OwnerKey;
-use super::refusals::malformed;
+use super::rejections::malformed;
 use super::{Ledger, grants};
 use crate::adopt::{Adopt, AdoptItem, AdoptedBy};
 use crate::change::Event;
@@ -39,7 +39,7 @@ impl Claim<'_> {
         Holder::Ordinal { id: self.id.clone(), ordinal: self.ordinal, former: false }
     }
 
-    fn is_pod(&self, holder: &Holder) -> bool {
+    fn is_claiming_pod(&self, holder: &Holder) -> bool {
         let Some(pod) = self.pod else { return false };
         matches!(holder, Holder::Pod { pod: by, .. }
             if by.namespace == pod.namespace && by.name == pod.name && by.uid == pod.uid)
@@ -47,7 +47,7 @@ impl Claim<'_> {
 }
 
 impl Ledger {
-    pub(super) fn adopting(&self) -> bool {
+    pub(super) fn is_adopting(&self) -> bool {
         self.tables().adoption().is_some_and(|row| !row.complete)
     }
 
@@ -56,12 +56,12 @@ impl Ledger {
         self.tables().adoption().map_or(Mode::Standalone, |row| row.mode)
     }
 
-    pub(super) fn beside_antrea(&self) -> bool {
+    pub(super) fn is_antrea_mode(&self) -> bool {
         self.mode() == Mode::Antrea
     }
 
     /// Rejects an action that the mode or an adoption in progress forbids: R16.6, R16.5, R17.9.
-    pub(super) fn allowed(&self, action: &Action) -> Result<(), Rejection> {
+    pub(super) fn check_action_allowed(&self, action: &Action) -> Result<(), Rejection> {
         match action {
             Action::Reserve(_)
             | Action::Grant(_)
@@ -69,20 +69,22 @@ impl Ledger {
             | Action::Extended(Extended::ZonalEgress(_))
             | Action::ReleaseRetained(_)
             | Action::Attach(_)
-                if self.adopting() =>
+                if self.is_adopting() =>
             {
                 return Err(Rejection::NotAdopted);
             }
-            Action::Adopt(Adopt::Held(items)) if self.is_held_at_any_time(items) => {}
-            Action::Adopt(Adopt::Held(_) | Adopt::Revoke(_)) if !self.adopting() => return Err(Rejection::NotAdopting),
+            Action::Adopt(Adopt::Held(items)) if self.can_adopt_outside_adoption(items) => {}
+            Action::Adopt(Adopt::Held(_) | Adopt::Revoke(_)) if !self.is_adopting() => {
+                return Err(Rejection::NotAdopting);
+            }
             Action::Adopt(Adopt::End) if self.tables().adoption().is_none() => return Err(Rejection::NotAdopting),
             _ => {}
         }
-        if self.beside_antrea() { self.allowed_beside_antrea(action) } else { Ok(()) }
+        if self.is_antrea_mode() { self.check_allowed_in_antrea_mode(action) } else { Ok(()) }
     }
 
     /// R17.9, R17.10
-    fn allowed_beside_antrea(&self, action: &Action) -> Result<(), Rejection> {
+    fn check_allowed_in_antrea_mode(&self, action: &Action) -> Result<(), Rejection> {
         let placed = "antrea-agent assigns Egress IPs to Nodes itself, by consistent hashing";
         let (what, why) = match action {
             Action::Drain(_) => ("Drain", placed),
@@ -113,7 +115,7 @@ impl Ledger {
             Adopt::Begin { mode } => self.begin_adoption(*mode),
             Adopt::Held(items) => self.adopt_items(source, items),
             Adopt::End => Ok(self.end_adoption()),
-            Adopt::Revoke(used) => self.revoke(used),
+            Adopt::Revoke(used) => self.revoke_addresses(used),
         }
     }
 
@@ -176,17 +178,17 @@ impl Ledger {
             match item {
                 AdoptItem::Address { pool, address, by: AdoptedBy::Owner(owner) } => {
                     let conflict = self.adopt_for_owner(source, pool, *address, owner);
-                    self.note_conflict(conflict, &mut outcome);
+                    self.record_conflict(conflict, &mut outcome);
                 }
                 AdoptItem::Address { pool, address, by: AdoptedBy::Ordinal { id, uid, ordinal, pod, pools } } => {
                     let (address, ordinal, pod) = (*address, *ordinal, pod.as_ref());
                     let conflict =
                         self.adopt_for_ordinal(source, &Claim { pool, address, id, uid, ordinal, pod, pools });
-                    self.note_conflict(conflict, &mut outcome);
+                    self.record_conflict(conflict, &mut outcome);
                 }
                 AdoptItem::Egress { put, chosen, placed } => {
                     for conflict in self.adopt_egress(source, put, chosen) {
-                        self.note_conflict(Some(conflict), &mut outcome);
+                        self.record_conflict(Some(conflict), &mut outcome);
                     }
                     for (address, node) in placed {
                         self.place_adopted(&put.name, *address, node);
@@ -198,45 +200,47 @@ impl Ledger {
     }
 
     /// R16.38 to R16.40
-    fn revoke(&mut self, used: &[(IpAddr, Holder)]) -> Result<Outcome, Rejection> {
+    fn revoke_addresses(&mut self, used: &[(IpAddr, Holder)]) -> Result<Outcome, Rejection> {
         if used.len() > Adopt::ITEMS_MAX {
             return Err(malformed("revoke", &used.len().to_string(), &format!("at most {} items", Adopt::ITEMS_MAX)));
         }
         let mut outcome = Outcome::default();
         for (address, claimed_by) in used.iter().cloned() {
             let grant = self.tables().grants().get(&address);
-            let grant = grant.filter(|grant| grant.holder == claimed_by || self.is_live(&grant.pool, address));
+            let grant =
+                grant.filter(|grant| grant.holder == claimed_by || self.is_in_effective_ranges(&grant.pool, address));
             if let Some(grant) = grant {
-                self.take_away(address, &grant.holder);
+                self.revoke_from_holder(address, &grant.holder);
                 let why = ConflictReason::Revoked { from: grant.holder };
-                self.note_conflict(Some(Conflict { address, pool: grant.pool, claimed_by, why }), &mut outcome);
+                self.record_conflict(Some(Conflict { address, pool: grant.pool, claimed_by, why }), &mut outcome);
             }
             if !self.may_be_in_use(address) {
-                self.forget_cooling(address);
+                self.clear_cooling(address);
             }
         }
-        let pools: Vec<_> = self.judge_pools().0.into_iter().map(|(_, pool, ranges)| (pool, ranges)).collect();
-        self.bring_into_force(&pools);
+        let pools: Vec<_> =
+            self.evaluate_waiting_pools().0.into_iter().map(|(_, pool, ranges)| (pool, ranges)).collect();
+        self.activate_ranges(&pools);
         Ok(outcome)
     }
 
     /// R16.39
-    fn take_away(&mut self, address: IpAddr, from: &Holder) {
+    fn revoke_from_holder(&mut self, address: IpAddr, from: &Holder) {
         match from {
             Holder::Egress { name } => self.remove_egress(name),
             Holder::Ordinal { id, .. } => {
-                self.release(address);
+                self.release_address(address);
                 if self.tables().reservations().get(id).is_some_and(|row| row.spec.is_some()) {
-                    self.set_waiting(id, vec![Waiting::NotAdopted]);
+                    self.set_reservation_waiting(id, vec![Waiting::NotAdopted]);
                 }
-                self.end_if_empty(id);
+                self.remove_reservation_if_empty(id);
             }
-            Holder::Named { .. } | Holder::Pod { .. } | Holder::Observed { .. } => self.release(address),
+            Holder::Named { .. } | Holder::Pod { .. } | Holder::Observed { .. } => self.release_address(address),
         }
     }
 
     /// Adds a conflict to the outcome, and stores it unless it is known: R16.12, R16.13.
-    fn note_conflict(&mut self, conflict: Option<Conflict>, outcome: &mut Outcome) {
+    fn record_conflict(&mut self, conflict: Option<Conflict>, outcome: &mut Outcome) {
         let Some(conflict) = conflict else { return };
         let fingerprint = conflict.fingerprint();
         let row = self.tables().adoption().cloned();
@@ -255,10 +259,10 @@ impl Ledger {
     }
 
     /// The conflict if the pool is unknown or does not contain the address: R16.14.
-    fn misplaced(&self, pool: &PoolId, address: IpAddr) -> Option<ConflictReason> {
+    fn find_pool_conflict(&self, pool: &PoolId, address: IpAddr) -> Option<ConflictReason> {
         if !self.tables().pools().contains_key(pool) {
             Some(ConflictReason::UnknownPool)
-        } else if !self.is_live(pool, address) {
+        } else if !self.is_in_effective_ranges(pool, address) {
             Some(ConflictReason::Outside)
         } else {
             None
@@ -269,26 +273,26 @@ impl Ledger {
     fn adopt_for_owner(&mut self, source: &Source, pool: &PoolId, address: IpAddr, owner: &Owner) -> Option<Conflict> {
         let claimed_by = owner.holder(source);
         let conflict = |why| Some(Conflict { address, pool: pool.clone(), claimed_by: owner.holder(source), why });
-        if let Some(why) = self.misplaced(pool, address) {
+        if let Some(why) = self.find_pool_conflict(pool, address) {
             return conflict(why);
         }
         if let Some(by) = self.tables().grants().get(&address).map(|grant| grant.holder) {
-            let agrees = grants::same(&by, &claimed_by) || self.is_bound_there(owner, &by);
+            let agrees = grants::is_same_owner(&by, &claimed_by) || self.is_pod_bound_to_holder(owner, &by);
             return if agrees { None } else { conflict(ConflictReason::Held { by }) };
         }
         if let Owner::Pod(pod) = owner {
-            if let Err(refused) = self.may_replace(source, pod) {
+            if let Err(refused) = self.check_may_replace_pod(source, pod) {
                 return conflict(ConflictReason::Refused { code: refused.code().into() });
             }
-            self.free_former_pod(&pod.namespace, &pod.name, &pod.uid);
-        } else if let Some((address, by)) = self.held_by_another(&claimed_by) {
+            self.release_previous_pod_grants(&pod.namespace, &pod.name, &pod.uid);
+        } else if let Some((address, by)) = self.find_grant_of_other_uid(&claimed_by) {
             return conflict(ConflictReason::OwnerHolds { by, address });
         }
-        self.grant(address, pool, claimed_by);
+        self.grant_address(address, pool, claimed_by);
         None
     }
 
-    fn is_bound_there(&self, owner: &Owner, holder: &Holder) -> bool {
+    fn is_pod_bound_to_holder(&self, owner: &Owner, holder: &Holder) -> bool {
         match (owner, holder) {
             (Owner::Pod(pod), Holder::Ordinal { id, ordinal, .. }) => {
                 self.bindings_of(&pod.uid).iter().any(|((of, n), _)| (of, n) == (id, ordinal))
@@ -297,56 +301,58 @@ impl Ledger {
         }
     }
 
-    fn held_by_another(&self, owner: &Holder) -> Option<(IpAddr, Holder)> {
-        let (address, grant) = self.held_by(&OwnerKey::of(owner)).into_iter().next()?;
-        (!grants::same(&grant.holder, owner)).then_some((address, grant.holder))
+    fn find_grant_of_other_uid(&self, owner: &Holder) -> Option<(IpAddr, Holder)> {
+        let (address, grant) = self.owner_grants(&OwnerKey::from_holder(owner)).into_iter().next()?;
+        (!grants::is_same_owner(&grant.holder, owner)).then_some((address, grant.holder))
     }
 
     /// R16.19 to R16.25, R16.32, R16.33
     fn adopt_for_ordinal(&mut self, source: &Source, claim: &Claim<'_>) -> Option<Conflict> {
         let Claim { pool, address, id, ordinal, pod, .. } = *claim;
         let conflict = |why| Some(Conflict { address, pool: pool.clone(), claimed_by: claim.holder(), why });
-        if let Some(why) = self.misplaced(pool, address) {
+        if let Some(why) = self.find_pool_conflict(pool, address) {
             return conflict(why);
         }
-        let bound_otherwise = pod.and_then(|pod| self.bound_otherwise(source, pod, id, ordinal));
+        let bound_otherwise = pod.and_then(|pod| self.find_binding_conflict(source, pod, id, ordinal));
         let held_by = self.tables().grants().get(&address).map(|grant| grant.holder);
         let is_free = held_by.is_none();
         if let Some(by) = held_by {
             let is_ordinal = matches!(&by, Holder::Ordinal { id: of, ordinal: n, .. } if of == id && *n == ordinal);
-            if !is_ordinal && !claim.is_pod(&by) {
+            if !is_ordinal && !claim.is_claiming_pod(&by) {
                 return conflict(ConflictReason::Held { by });
             }
         }
-        let other = self.current(id, ordinal, Family::of(address)).filter(|_| is_free);
+        let other = self.current_address(id, ordinal, Family::of(address)).filter(|_| is_free);
         match (pod, &bound_otherwise, other) {
             (None, _, Some(other)) => return conflict(ConflictReason::OrdinalHolds { address: other }),
             (Some(pod), Some(_), _) | (Some(pod), _, Some(_)) if is_free => {
-                if let Err(refused) = self.may_replace(source, pod) {
+                if let Err(refused) = self.check_may_replace_pod(source, pod) {
                     return conflict(ConflictReason::Refused { code: refused.code().into() });
                 }
-                self.hold_for_pod(source, pod, claim);
+                self.grant_claim_to_pod(source, pod, claim);
             }
-            _ if is_free => self.hold_for_ordinal(source, claim),
+            _ if is_free => self.grant_claim_to_ordinal(source, claim),
             _ => {}
         }
         if let Some(why) = bound_otherwise {
             return conflict(why);
         }
         let pod = pod.filter(|pod| self.is_bindable(source, pod, id, ordinal))?;
-        let refused = self.bind(source, pod, id, ordinal, claim.pools).err()?;
+        let refused = self.bind_pod(source, pod, id, ordinal, claim.pools).err()?;
         conflict(ConflictReason::Refused { code: refused.code().into() })
     }
 
     /// The conflict if the Pod or its ordinal already has another binding: R16.23.
-    fn bound_otherwise(
+    fn find_binding_conflict(
         &self,
         source: &Source,
         pod: &PodOwner,
         id: &StatefulSetId,
         ordinal: u32,
     ) -> Option<ConflictReason> {
-        if let Some((of, n)) = self.bound_by_uid(&pod.uid).filter(|_| !self.is_bindable(source, pod, id, ordinal)) {
+        if let Some((of, n)) =
+            self.find_binding_by_uid(&pod.uid).filter(|_| !self.is_bindable(source, pod, id, ordinal))
+        {
             let elsewhere = n != ordinal || !self.is_bound_in(id, &pod.uid);
             return elsewhere.then(|| ConflictReason::PodBound { id: of, ordinal: n });
         }
@@ -356,17 +362,17 @@ impl Ledger {
     }
 
     /// Grants an address to the Pod itself, so that no one else gets it while the Pod runs: R16.24.
-    fn hold_for_pod(&mut self, source: &Source, pod: &PodOwner, claim: &Claim<'_>) {
-        self.free_former_pod(&pod.namespace, &pod.name, &pod.uid);
-        self.grant(claim.address, claim.pool, Holder::Pod { pod: pod.reference(), source: source.clone() });
+    fn grant_claim_to_pod(&mut self, source: &Source, pod: &PodOwner, claim: &Claim<'_>) {
+        self.release_previous_pod_grants(&pod.namespace, &pod.name, &pod.uid);
+        self.grant_address(claim.address, claim.pool, Holder::Pod { pod: pod.to_pod_ref(), source: source.clone() });
     }
 
     /// Grants an address to the ordinal: R16.19, R16.20.
-    fn hold_for_ordinal(&mut self, source: &Source, claim: &Claim<'_>) {
+    fn grant_claim_to_ordinal(&mut self, source: &Source, claim: &Claim<'_>) {
         let Claim { pool, address, id, uid, ordinal, .. } = *claim;
-        let stamp = self.grant(address, pool, claim.holder());
+        let stamp = self.grant_address(address, pool, claim.holder());
         match self.tables().reservations().get(id).cloned() {
-            None => self.put_bare_reservation(source, id, uid, stamp),
+            None => self.put_undeclared_reservation(source, id, uid, stamp),
             Some(row) if row.spec.is_none() && row.uid.is_empty() => {
                 self.put(id.clone(), ReservationRow { uid: uid.clone(), stamp, ..row });
             }
@@ -379,7 +385,7 @@ impl Ledger {
     }
 
     /// Makes the reservation of a StatefulSet that was not declared yet: R15.8, R16.20.
-    pub(super) fn put_bare_reservation(&mut self, source: &Source, id: &StatefulSetId, uid: &Name, stamp: Stamp) {
+    pub(super) fn put_undeclared_reservation(&mut self, source: &Source, id: &StatefulSetId, uid: &Name, stamp: Stamp) {
         let row = ReservationRow {
             source: source.clone(),
             uid: uid.clone(),

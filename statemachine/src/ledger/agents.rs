@@ -1,7 +1,7 @@
 //! Node agent registration (R21.2 to R21.6).
 
 use super::Ledger;
-use super::refusals::{malformed, unknown};
+use super::rejections::{malformed, unknown};
 use crate::Name;
 use crate::attachment::{AgentRow, DeleteAgent, PutAgent};
 use crate::change::Event;
@@ -12,7 +12,7 @@ use crate::outcome::{Outcome, Rejection};
 pub(super) const TEXT_MAX: usize = 512;
 
 /// R21.6
-pub(super) fn check_texts(texts: &[(&str, &Name)]) -> Result<(), Rejection> {
+pub(super) fn check_field_lengths(texts: &[(&str, &Name)]) -> Result<(), Rejection> {
     match texts.iter().find(|(_, text)| text.is_empty() || text.len() > TEXT_MAX) {
         Some((field, text)) => Err(malformed(field, text, "1 to 512 bytes")),
         None => Ok(()),
@@ -23,7 +23,7 @@ impl Ledger {
     /// R21.2, R21.3
     pub(super) fn put_agent(&mut self, put: &PutAgent) -> Result<Outcome, Rejection> {
         let PutAgent { node, machine, boot } = put.clone();
-        check_texts(&[("machine", &machine), ("boot", &boot)])?;
+        check_field_lengths(&[("machine", &machine), ("boot", &boot)])?;
         match self.tables().nodes().get(&node) {
             None => return Err(unknown("Node", &node)),
             Some(row) if row.kubelet == Kubelet::OutOfService => return Err(Rejection::OutOfService { node }),
@@ -45,7 +45,7 @@ impl Ledger {
 
     /// R21.5, R21.24
     pub(super) fn delete_agent(&mut self, delete: &DeleteAgent) -> Result<Outcome, Rejection> {
-        self.agent(&delete.node, &delete.boot)?;
+        self.require_agent(&delete.node, &delete.boot)?;
         let tables = self.tables();
         if !tables.nodes().contains_key(&delete.node) || tables.attachments_on(&delete.node).next().is_none() {
             self.remove_agent(&delete.node);
@@ -61,8 +61,8 @@ impl Ledger {
     }
 
     /// R21.4
-    pub(super) fn agent(&self, node: &Name, boot: &Name) -> Result<&AgentRow, Rejection> {
-        check_texts(&[("boot", boot)])?;
+    pub(super) fn require_agent(&self, node: &Name, boot: &Name) -> Result<&AgentRow, Rejection> {
+        check_field_lengths(&[("boot", boot)])?;
         let row = self.tables().agents().get(node).filter(|row| row.boot == *boot);
         row.ok_or_else(|| Rejection::NoAgent { node: node.clone() })
     }

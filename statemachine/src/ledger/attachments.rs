@@ -3,9 +3,9 @@
 use std::net::IpAddr;
 
 use super::Ledger;
-use super::agents::{TEXT_MAX, check_texts};
-use super::grants::check_wish;
-use super::refusals::{malformed, unknown};
+use super::agents::{TEXT_MAX, check_field_lengths};
+use super::grants::check_request_limits;
+use super::rejections::{malformed, unknown};
 use super::tenants::Tenant;
 use crate::attachment::{AgentRow, Attach, AttachmentId, AttachmentRow, Detach, InterfaceAddress};
 use crate::change::Event;
@@ -19,35 +19,40 @@ use crate::{Family, Name};
 const PER_POD_MAX: usize = 32;
 
 /// R21.6
-fn check_id(id: &AttachmentId) -> Result<(), Rejection> {
-    check_texts(&[("container", &id.container), ("interface", &id.interface)])
+fn check_attachment_id(id: &AttachmentId) -> Result<(), Rejection> {
+    check_field_lengths(&[("container", &id.container), ("interface", &id.interface)])
 }
 
 /// R21.6
-fn check(attach: &Attach) -> Result<(), Rejection> {
-    check_id(&attach.id)?;
+fn check_attach(attach: &Attach) -> Result<(), Rejection> {
+    check_attachment_id(&attach.id)?;
     let PodRef { namespace, name, uid, .. } = &attach.pod;
-    check_texts(&[("network", &attach.network), ("pod.namespace", namespace), ("pod.name", name), ("pod.uid", uid)])?;
+    check_field_lengths(&[
+        ("network", &attach.network),
+        ("pod.namespace", namespace),
+        ("pod.name", name),
+        ("pod.uid", uid),
+    ])?;
     if attach.sandbox.len() > TEXT_MAX {
         return Err(malformed("sandbox", &attach.sandbox, "at most 512 bytes"));
     }
-    check_wish(&attach.pools, &attach.addresses)
+    check_request_limits(&attach.pools, &attach.addresses)
 }
 
-fn in_use(address: IpAddr, by: &AttachmentId, row: &AttachmentRow) -> Rejection {
+fn in_use_rejection(address: IpAddr, by: &AttachmentId, row: &AttachmentRow) -> Rejection {
     Rejection::InUse { address, by: by.clone(), pod: row.pod.clone() }
 }
 
 impl Ledger {
     /// R21.7 to R21.16
     pub(super) fn attach(&mut self, source: &Source, attach: &Attach) -> Result<Outcome, Rejection> {
-        check(attach)?;
+        check_attach(attach)?;
         let Attach { id, boot, pod, network, sandbox, .. } = attach.clone();
-        let agent = self.agent(&id.node, &boot)?;
+        let agent = self.require_agent(&id.node, &boot)?;
         let is_alike = |row: &AttachmentRow| row.pod.uid == pod.uid && row.network == network;
         if let Some(row) = self.tables().attachments().get(&id) {
             let other = row.addresses.first().filter(|_| !is_alike(row));
-            return other.map_or(Ok(Outcome::default()), |first| Err(in_use(first.address, &id, row)));
+            return other.map_or(Ok(Outcome::default()), |first| Err(in_use_rejection(first.address, &id, row)));
         }
         if agent.detached.contains(&id.fingerprint()) {
             return Err(Rejection::Detached { id });
@@ -59,7 +64,7 @@ impl Ledger {
         let predecessor = here().find(|(other, row)| other.interface == id.interface && is_alike(row));
         let addresses = match predecessor.map(|(_, row)| row.addresses.clone()) {
             Some(addresses) => addresses,
-            None => self.addresses_for(source, attach)?,
+            None => self.allocate_for_attachment(source, attach)?,
         };
         let pod = PodRef { container_id: None, interface: None, ..pod };
         let mut stamp = Stamp::default();
@@ -69,7 +74,7 @@ impl Ledger {
                 (&other.node, &other.interface, &row.pod.uid) != (&id.node, &id.interface, &pod.uid)
             };
             if let Some((other, row)) = self.attachments_of(address).find(is_another) {
-                return Err(in_use(address, other, row));
+                return Err(in_use_rejection(address, other, row));
             }
             stamp = self.emit(Event::Attached { address, id: id.clone(), pod: pod.clone() });
         }
@@ -78,21 +83,26 @@ impl Ledger {
     }
 
     /// The addresses of an attachment without a predecessor. Those that the Pod lacks are granted: R21.11 to R21.14.
-    fn addresses_for(&mut self, source: &Source, attach: &Attach) -> Result<Vec<InterfaceAddress>, Rejection> {
+    fn allocate_for_attachment(
+        &mut self,
+        source: &Source,
+        attach: &Attach,
+    ) -> Result<Vec<InterfaceAddress>, Rejection> {
         if attach.pools.is_empty() {
             return Err(malformed("pools", "", "at least one pool"));
         }
-        let mut pools = self.known_pools(PoolKind::IpPool, &attach.pools)?;
-        if let Some(pod) = self.namesake(&attach.pod) {
+        let mut pools = self.resolve_pools(PoolKind::IpPool, &attach.pools)?;
+        if let Some(pod) = self.find_same_name_pod(&attach.pod) {
             return Err(Rejection::OtherPod { pod });
         }
-        let lacks_pool = |address: &IpAddr| self.of_family(&pools, Family::of(*address)).is_empty();
+        let lacks_pool = |address: &IpAddr| self.pools_of_family(&pools, Family::of(*address)).is_empty();
         if let Some(address) = attach.addresses.iter().copied().find(lacks_pool) {
             return Err(Rejection::AddressOutside { address, pools });
         }
         let (mut addresses, mut asked) = (Vec::new(), attach.addresses.clone());
         for family in Family::ALL {
-            let Some(address) = self.address_of_interface(attach, &self.of_family(&pools, family), family)? else {
+            let Some(address) = self.find_interface_address(attach, &self.pools_of_family(&pools, family), family)?
+            else {
                 continue;
             };
             let by_name = asked.extract_if(.., |other| Family::of(*other) == family).next();
@@ -103,22 +113,23 @@ impl Ledger {
             pools.retain(|pool| self.family_of(pool) != Some(family));
             addresses.push(address);
         }
-        if !pools.is_empty() && self.held_by_pod(&attach.pod.namespace, &attach.pod.name).len() >= PER_POD_MAX {
+        if !pools.is_empty() && self.pod_grants(&attach.pod.namespace, &attach.pod.name).len() >= PER_POD_MAX {
             return Err(malformed("interface", &attach.id.interface, "at most 32 addresses per Pod"));
         }
         let pod = PodRef { container_id: None, interface: Some(attach.id.interface.clone()), ..attach.pod.clone() };
         let tenant = Tenant { namespace: &attach.pod.namespace, labels: &attach.namespace_labels };
-        let new = self.grant_new(&Holder::Pod { pod, source: source.clone() }, Some(tenant), &pools, &asked)?;
+        let new =
+            self.allocate_for_new_owner(&Holder::Pod { pod, source: source.clone() }, Some(tenant), &pools, &asked)?;
         addresses.extend(new.granted.iter().map(|granted| granted.first));
         addresses.sort_unstable();
-        addresses.into_iter().map(|address| self.with_subnet(address)).collect()
+        addresses.into_iter().map(|address| self.to_interface_address(address)).collect()
     }
 
     /// A Pod of the same name and another UID that is bound, or else that holds an address.
-    fn namesake(&self, pod: &PodRef) -> Option<PodRef> {
-        let at = self.bound_by_name(&pod.namespace, &pod.name);
+    fn find_same_name_pod(&self, pod: &PodRef) -> Option<PodRef> {
+        let at = self.find_binding_by_name(&pod.namespace, &pod.name);
         let bound = at.and_then(|at| Some(self.tables().ordinals().get(&at)?.pod?.pod));
-        let holding = self.held_by_pod(&pod.namespace, &pod.name).into_iter().filter_map(|(_, row)| match row.holder {
+        let holding = self.pod_grants(&pod.namespace, &pod.name).into_iter().filter_map(|(_, row)| match row.holder {
             Holder::Pod { pod, .. } => Some(pod),
             _ => None,
         });
@@ -126,7 +137,7 @@ impl Ledger {
     }
 
     /// The address of these pools that the Pod has already for the interface: R21.12, R21.13.
-    fn address_of_interface(
+    fn find_interface_address(
         &self,
         attach: &Attach,
         pools: &[PoolId],
@@ -136,15 +147,15 @@ impl Ledger {
         let fits = |address: &IpAddr| {
             let mut others = self.attachments_of(*address);
             let is_on_another = others.any(|(other, row)| row.pod.uid == pod.uid && other.interface != id.interface);
-            self.pool_giving(pools, *address).is_some() && !is_on_another
+            self.find_pool_containing(pools, *address).is_some() && !is_on_another
         };
-        let held = self.held_by_pod(&pod.namespace, &pod.name);
+        let held = self.pod_grants(&pod.namespace, &pod.name);
         let held_for = |interface: Option<&Name>| -> Vec<IpAddr> {
             let is_for =
                 |holder: &Holder| matches!(holder, Holder::Pod { pod, .. } if pod.interface.as_ref() == interface);
             held.iter().filter(|(_, row)| is_for(&row.holder)).map(|(address, _)| *address).collect()
         };
-        let serving = self.serving(attach);
+        let serving = self.bindings_for_interface(attach);
         let reserved = serving.iter().filter_map(|((set, ordinal), _)| self.reserved_address(set, *ordinal, family));
         let reserved = reserved.map(|(address, _)| address);
         let own: Vec<IpAddr> =
@@ -163,12 +174,12 @@ impl Ledger {
 
     /// The reserved address of a bound Pod, and its pool: R21.21.
     fn reserved_address(&self, id: &StatefulSetId, ordinal: u32, family: Family) -> Option<(IpAddr, &PoolId)> {
-        let both = [self.used_by_pod(id, ordinal, family), self.current(id, ordinal, family)];
-        both.into_iter().flatten().find_map(|address| Some((address, self.spaces().pool_with(address)?)))
+        let both = [self.address_used_by_pod(id, ordinal, family), self.current_address(id, ordinal, family)];
+        both.into_iter().flatten().find_map(|address| Some((address, self.spaces().pool_containing(address)?)))
     }
 
     /// Adds the subnet of its IPPool to a held address.
-    fn with_subnet(&self, address: IpAddr) -> Result<InterfaceAddress, Rejection> {
+    fn to_interface_address(&self, address: IpAddr) -> Result<InterfaceAddress, Rejection> {
         let pool = &self.tables().grants().get(&address).expect("the Pod holds it").pool;
         let subnet = self.tables().pools().get(pool).and_then(|row| row.wanted.subnet.clone());
         let subnet = subnet.ok_or_else(|| unknown(pool.kind.name(), &pool.name))?;
@@ -178,8 +189,8 @@ impl Ledger {
     /// R21.8, R21.17
     pub(super) fn detach(&mut self, detach: &Detach) -> Result<Outcome, Rejection> {
         let Detach { id, boot } = detach;
-        check_id(id)?;
-        let mut agent = self.agent(&id.node, boot)?.clone();
+        check_attachment_id(id)?;
+        let mut agent = self.require_agent(&id.node, boot)?.clone();
         if self.tables().attachments().contains_key(id) {
             self.end_attachment(id);
         } else if agent.detached.contains(&id.fingerprint()) {
@@ -210,8 +221,8 @@ impl Ledger {
             self.emit(Event::Detached { id: id.clone(), had: Some((address, pod.clone())) });
         }
         for InterfaceAddress { address, .. } in addresses {
-            if self.kept_in_vain(address).is_some() {
-                self.tell_pods_ended(address);
+            if self.find_unneeded_retention(address).is_some() {
+                self.record_pods_ended(address);
             }
         }
     }

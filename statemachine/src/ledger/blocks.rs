@@ -19,7 +19,7 @@ pub struct Block {
 
 impl Block {
     /// `None` if the holding does not continue the block.
-    fn extended(&self, holding: &Holding) -> Option<Block> {
+    fn try_extend(&self, holding: &Holding) -> Option<Block> {
         let is_next = self.pool == holding.pool
             && self.first_ordinal.checked_add(self.count) == Some(holding.ordinal)
             && address::offset(self.range.last(), 1) == Some(holding.address);
@@ -37,7 +37,8 @@ pub fn blocks(holdings: &[Holding]) -> Vec<Block> {
         let of_family = blocks.len();
         for holding in holdings.iter().filter(|it| !it.former && Family::of(it.address) == family) {
             let latest = blocks[of_family..].last_mut();
-            if let Some((latest, extended)) = latest.and_then(|it| it.extended(holding).map(|extended| (it, extended)))
+            if let Some((latest, extended)) =
+                latest.and_then(|it| it.try_extend(holding).map(|extended| (it, extended)))
             {
                 *latest = extended;
                 continue;

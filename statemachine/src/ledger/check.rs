@@ -56,7 +56,7 @@ impl Ledger {
         self.check_egresses(&mut found);
         self.check_overlap(&mut found);
         found.extend(self.check_conflicts());
-        let waiting = self.unmet().into_iter();
+        let waiting = self.list_satisfiable_waiters().into_iter();
         found.extend(waiting.map(|what| Violation { invariant: "no pending request can be satisfied", what }));
         let scheduler = self.scheduler().check().into_iter();
         found.extend(scheduler.map(|what| Violation { invariant: "the scheduler's indexes are consistent", what }));
@@ -75,24 +75,27 @@ impl Ledger {
 
     fn check_grant(&self, address: IpAddr) -> Option<Violation> {
         let grant = self.tables().grants().get(&address)?;
-        let space = self.spaces().pool(&grant.pool);
+        let space = self.spaces().free_space(&grant.pool);
         let held = space.is_some_and(|space| space.is_held(address));
         let retired = self.tables().retired().get(&grant.pool);
         let in_retired = retired.is_some_and(|row| row.ranges.iter().any(|range| range.contains(address)));
         let known = match &grant.holder {
             Holder::Ordinal { id, ordinal, former: false } => {
-                self.current(id, *ordinal, Family::of(address)) == Some(address)
+                self.current_address(id, *ordinal, Family::of(address)) == Some(address)
             }
             Holder::Ordinal { id, ordinal, former: true } => {
-                let former = self.holders().of(id).and_then(|held| held.former(Family::of(address)).get(ordinal));
+                let former = self
+                    .holders()
+                    .reservation_holdings(id)
+                    .and_then(|held| held.former(Family::of(address)).get(ordinal));
                 former.is_some_and(|former| former.contains(&address))
             }
             Holder::Named { .. } | Holder::Pod { .. } => {
-                self.holders().of_owner(&OwnerKey::of(&grant.holder)).any(|of| of == address)
+                self.holders().owner_addresses(&OwnerKey::from_holder(&grant.holder)).any(|of| of == address)
             }
             Holder::Egress { .. } | Holder::Observed { .. } => true,
         };
-        if known && (held || (!self.is_live(&grant.pool, address) && in_retired)) {
+        if known && (held || (!self.is_in_effective_ranges(&grant.pool, address) && in_retired)) {
             return None;
         }
         let what = format!("{address} of {}, held by {}", grant.pool, grant.holder);
@@ -108,7 +111,7 @@ impl Ledger {
         };
         let is_kept_in =
             |space: &FreeSpace| if row.is_closed() { space.is_closed(address) } else { space.is_cooling(address) };
-        let kept = self.spaces().pool_at(address).is_none_or(is_kept_in);
+        let kept = self.spaces().free_space_containing(address).is_none_or(is_kept_in);
         let free = !self.tables().grants().contains_key(&address);
         let what = format!("{address}: {row:?}");
         (!(ends && kept && free)).then_some(Violation { invariant: "a cool-down is on a free address, and ends", what })
@@ -176,7 +179,7 @@ impl Ledger {
     fn check_counts(&self, found: &mut Vec<Violation>) {
         for (pool, row) in self.tables().pools() {
             let total = row.ranges.iter().fold(0u128, |sum, range| sum.saturating_add(range.len()));
-            let total = total - self.spaces().pool(pool).map_or(0, FreeSpace::idle);
+            let total = total - self.spaces().free_space(pool).map_or(0, FreeSpace::idle);
             let held = row.ranges.iter().flat_map(|range| self.tables().grants().keys_in(range.first()..=range.last()));
             let cooling =
                 row.ranges.iter().flat_map(|range| self.tables().cooling().range(range.first()..=range.last()));
@@ -191,7 +194,7 @@ impl Ledger {
 
     fn check_capacity(&self, found: &mut Vec<Violation>) {
         // Otherwise the next entries still have addresses to move.
-        if self.unfinished {
+        if self.has_unfinished_work {
             return;
         }
         let mut loads: BTreeMap<&Name, u32> = BTreeMap::new();
@@ -255,7 +258,7 @@ impl Ledger {
             ("deadlines", ours.deadlines == theirs.deadlines && ours.lost == theirs.lost),
             ("attachments by address", ours.attached == theirs.attached),
             ("Nodes by address", ours.nodes_by_address == theirs.nodes_by_address),
-            ("pool references", ours.naming == theirs.naming),
+            ("pool references", ours.pool_users == theirs.pool_users),
             ("pending work", ours.pending == theirs.pending && ours.pool_works == theirs.pool_works),
             ("the wait queue", ours.waiters == theirs.waiters),
             ("pins", ours.scheduler.pinned() == theirs.scheduler.pinned()),
@@ -264,11 +267,11 @@ impl Ledger {
         for (what, _) in differences.iter().filter(|(_, same)| !same) {
             differs((*what).to_owned());
         }
-        let (homeless, from_rows) = (ours.scheduler.homeless(), theirs.scheduler.homeless());
-        if homeless != from_rows {
-            differs(format!("unassigned Egress IPs: {homeless:?}, from rows {from_rows:?}"));
+        let (unassigned, from_rows) = (ours.scheduler.unassigned(), theirs.scheduler.unassigned());
+        if unassigned != from_rows {
+            differs(format!("unassigned Egress IPs: {unassigned:?}, from rows {from_rows:?}"));
         }
-        for what in self.stale_conditions() {
+        for what in self.list_stale_conditions() {
             differs(format!("wake-up condition of {what}"));
         }
         let placed = self.tables().placements().iter();
@@ -341,7 +344,7 @@ impl Ledger {
 
     /// Checks the invariants of the rows that an entry touched.
     #[cfg(debug_assertions)]
-    pub(super) fn assert_touched(&self, touched: &BTreeSet<Key>) {
+    pub(super) fn assert_touched_rows_valid(&self, touched: &BTreeSet<Key>) {
         for violation in touched.iter().filter_map(|key| self.check_row(key)) {
             debug_assert!(false, "{violation}");
         }

@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use super::Ledger;
 use super::derived::holders::OwnerKey;
 use super::derived::waiters::Condition;
-use super::refusals::{malformed, not_held, same_source};
-use super::search::Ask;
+use super::rejections::{check_same_source, malformed, not_held_outcome};
+use super::search::AllocationRequest;
 use crate::Name;
 use crate::change::{Event, MoveReason};
 use crate::command::{Contiguity, DeleteEgress, EgressItem, PutEgress};
@@ -51,13 +51,13 @@ fn check_egress(put: &PutEgress) -> Result<(), Rejection> {
     Ok(())
 }
 
-pub(super) fn external(name: &Name) -> PoolId {
+pub(super) fn external_pool_id(name: &Name) -> PoolId {
     PoolId { kind: PoolKind::ExternalIpPool, name: name.clone() }
 }
 
 /// The new row of an item, and whether it keeps its address: R10.5 to R10.11. The addresses in `chosen` are named, but
 /// were not requested by a user: R16.27.
-fn matched(old: Option<&EgressRow>, item: &EgressItem, chosen: &[IpAddr]) -> (EgressItemRow, bool) {
+fn reconcile_item(old: Option<&EgressRow>, item: &EgressItem, chosen: &[IpAddr]) -> (EgressItemRow, bool) {
     let was_chosen = item.pool.is_some() && item.address.is_some_and(|address| chosen.contains(&address));
     let (of_ledger, asked) = if was_chosen { (item.address, None) } else { (None, item.address) };
     let fresh = EgressItemRow { pool: item.pool.clone(), asked, chosen: of_ledger, waiting: None };
@@ -78,9 +78,9 @@ fn matched(old: Option<&EgressRow>, item: &EgressItem, chosen: &[IpAddr]) -> (Eg
 }
 
 /// Whether an Egress is recorded just as it is put: R10.3.
-fn is_declared(row: &EgressRow, rest: &Name, put: &PutEgress, chosen: &[IpAddr]) -> bool {
+fn is_egress_unchanged(row: &EgressRow, rest: &Name, put: &PutEgress, chosen: &[IpAddr]) -> bool {
     let as_recorded = |(before, item): (&EgressItemRow, &EgressItem)| {
-        let (after, kept) = matched(Some(row), item, chosen);
+        let (after, kept) = reconcile_item(Some(row), item, chosen);
         (kept || before.pool.is_none()) && *before == after
     };
     row.plural == put.plural
@@ -90,7 +90,7 @@ fn is_declared(row: &EgressRow, rest: &Name, put: &PutEgress, chosen: &[IpAddr])
 }
 
 /// An item's row before allocation. An address that another allocator chose is not granted yet.
-fn declared(item: &EgressItemRow, kept: bool) -> EgressItemRow {
+fn initial_item_row(item: &EgressItemRow, kept: bool) -> EgressItemRow {
     if kept || item.pool.is_none() { item.clone() } else { EgressItemRow { chosen: None, ..item.clone() } }
 }
 
@@ -123,7 +123,7 @@ impl Ledger {
     pub(super) fn adopt_egress(&mut self, source: &Source, put: &PutEgress, chosen: &[IpAddr]) -> Vec<Conflict> {
         let conflict = |pool: &Name, address, why| {
             let claimed_by = Holder::Egress { name: put.name.clone() };
-            Conflict { address, pool: external(pool), claimed_by, why }
+            Conflict { address, pool: external_pool_id(pool), claimed_by, why }
         };
         let named = put.items.iter().filter_map(|item| Some((item.pool.as_ref()?, item.address?)));
         match self.declare_egress(source, put, chosen, true) {
@@ -150,23 +150,23 @@ impl Ledger {
         check_egress(put)?;
         let mut old = self.tables().egresses().get(&put.name).cloned();
         if let Some(row) = &old {
-            same_source("Egress", &put.name, &row.source, source)?;
+            check_same_source("Egress", &put.name, &row.source, source)?;
             if row.uid != put.uid {
                 self.remove_egress(&put.name);
                 old = None;
             }
         }
         let rest = self.tables().egress_rest(&put.name);
-        if old.as_ref().is_some_and(|row| is_declared(row, &rest, put, chosen)) {
+        if old.as_ref().is_some_and(|row| is_egress_unchanged(row, &rest, put, chosen)) {
             return Ok(Vec::new());
         }
         let items: Vec<(EgressItemRow, bool)> =
-            put.items.iter().map(|item| matched(old.as_ref(), item, chosen)).collect();
-        Ok(self.redeclare(source, put, old, &items, serve))
+            put.items.iter().map(|item| reconcile_item(old.as_ref(), item, chosen)).collect();
+        Ok(self.write_egress(source, put, old, &items, serve))
     }
 
     /// Writes a new or changed Egress: R10.9, R10.10, R10.21, R15.10.
-    fn redeclare(
+    fn write_egress(
         &mut self,
         source: &Source,
         put: &PutEgress,
@@ -183,7 +183,7 @@ impl Ledger {
         for item in &before {
             let kept = items.iter().any(|(after, kept)| *kept && after.pool == item.pool);
             if let Some(address) = item.granted().filter(|_| !kept) {
-                self.free_item(address);
+                self.release_egress_ip(address);
             }
         }
         // Releasing an address has stamped the previous row.
@@ -193,7 +193,7 @@ impl Ledger {
             uid: put.uid.clone(),
             created,
             plural: put.plural,
-            items: items.iter().map(|(item, kept)| declared(item, *kept)).collect(),
+            items: items.iter().map(|(item, kept)| initial_item_row(item, *kept)).collect(),
             stamp: freed.filter(|freed| freed.revision > stamp.revision).unwrap_or(stamp),
         };
         self.put(put.name.clone(), row);
@@ -209,11 +209,11 @@ impl Ledger {
             }
             if serve {
                 let was_chosen = item.chosen.filter(|_| !*kept);
-                let waiting = self.serve_item(&put.name, position, was_chosen);
-                let why = waiting.as_ref().and_then(ConflictReason::of);
+                let waiting = self.allocate_egress_item(&put.name, position, was_chosen);
+                let why = waiting.as_ref().and_then(ConflictReason::from_waiting);
                 unmet.extend(item.asked.or(was_chosen).zip(why));
             } else {
-                self.set_item_waiting(&put.name, position, Waiting::Queued);
+                self.set_egress_item_waiting(&put.name, position, Waiting::Queued);
             }
         }
         unmet
@@ -231,12 +231,17 @@ impl Ledger {
 
     /// Grants an item its address, or records and returns its pending reason: R10.13, R10.14. `was_chosen` is an
     /// address that another allocator chose for it.
-    pub(super) fn serve_item(&mut self, name: &Name, position: u32, was_chosen: Option<IpAddr>) -> Option<Waiting> {
-        let item = self.item(name, position)?;
-        match self.find_for_item(name, &item, was_chosen) {
+    pub(super) fn allocate_egress_item(
+        &mut self,
+        name: &Name,
+        position: u32,
+        was_chosen: Option<IpAddr>,
+    ) -> Option<Waiting> {
+        let item = self.egress_item(name, position)?;
+        match self.find_address_for_egress_item(name, &item, was_chosen) {
             Ok((pool, address)) => {
-                self.note(&OwnerKey::Egress(name.clone()), &pool, address);
-                let stamp = self.grant(address, &pool, Holder::Egress { name: name.clone() });
+                self.record_allocation_notes(&OwnerKey::Egress(name.clone()), &pool, address);
+                let stamp = self.grant_address(address, &pool, Holder::Egress { name: name.clone() });
                 let chosen = item.asked.is_none().then_some(address);
                 let stamp = if item.waiting.is_some() {
                     let object = ObjectId::Egress(name.clone());
@@ -244,82 +249,84 @@ impl Ledger {
                 } else {
                     stamp
                 };
-                self.set_item(name, position, EgressItemRow { chosen, waiting: None, ..item }, stamp);
+                self.set_egress_item(name, position, EgressItemRow { chosen, waiting: None, ..item }, stamp);
                 None
             }
             Err(waiting) => {
                 let known = !matches!(waiting, Waiting::UnknownPool { .. });
                 let recorded = if was_chosen.is_some() && known { Waiting::NotAdopted } else { waiting.clone() };
-                self.set_item_waiting(name, position, recorded);
+                self.set_egress_item_waiting(name, position, recorded);
                 Some(waiting)
             }
         }
     }
 
-    fn set_item_waiting(&mut self, name: &Name, position: u32, waiting: Waiting) {
-        let Some(mut item) = self.item(name, position) else { return };
-        let standing = item.waiting.take();
+    fn set_egress_item_waiting(&mut self, name: &Name, position: u32, waiting: Waiting) {
+        let Some(mut item) = self.egress_item(name, position) else { return };
+        let previous = item.waiting.take();
         let mut stamp = self.tables().egresses().get(name).map(|row| row.stamp).unwrap_or_default();
-        let since = standing.as_ref().map(|(since, _)| *since);
-        if standing.is_none_or(|(_, old)| old != waiting) {
+        let since = previous.as_ref().map(|(since, _)| *since);
+        if previous.is_none_or(|(_, old)| old != waiting) {
             let object = ObjectId::Egress(name.clone());
             stamp = self.emit(Event::Waits { object, item: Some(position), waiting: vec![waiting.clone()] });
         }
         let since = since.unwrap_or(stamp.revision);
         item.chosen = None;
         item.waiting = Some((since, waiting));
-        self.set_item(name, position, item, stamp);
+        self.set_egress_item(name, position, item, stamp);
     }
 
-    fn find_for_item(
+    fn find_address_for_egress_item(
         &self,
         name: &Name,
         item: &EgressItemRow,
         was_chosen: Option<IpAddr>,
     ) -> Result<(PoolId, IpAddr), Waiting> {
-        let pool = item.pool.as_ref().map(external).into_iter().collect::<Vec<_>>();
+        let pool = item.pool.as_ref().map(external_pool_id).into_iter().collect::<Vec<_>>();
         let known = pool.iter().all(|pool| self.tables().pools().contains_key(pool));
         let Some(first) = pool.first().filter(|_| known).cloned() else {
             return Err(Waiting::UnknownPool { pools: pool });
         };
         let owner = OwnerKey::Egress(name.clone());
         if let Some(address) = item.asked.or(was_chosen) {
-            if !self.is_live(&first, address) {
+            if !self.is_in_effective_ranges(&first, address) {
                 return Err(Waiting::AddressOutside { address, pools: pool });
             }
-            if let Some(by) = self.taken_by(address, &owner) {
+            if let Some(by) = self.blocking_holder(address, &owner) {
                 return Err(Waiting::AddressHeld { address, by });
             }
-            if let Some(why) = self.withheld_by_name(address) {
+            if let Some(why) = self.why_request_is_withheld(address) {
                 return Err(Waiting::AddressWithheld { address, why });
             }
             return Ok((first, address));
         }
-        if self.adopting() {
+        if self.is_adopting() {
             return Err(Waiting::NotAdopted);
         }
-        let ask = Ask { owner: &owner, pools: &pool, count: 1, headroom: 0, contiguity: Contiguity::Preferred };
-        if let Some((pool, addresses)) = self.search(&ask) {
+        let request =
+            AllocationRequest { owner: &owner, pools: &pool, count: 1, headroom: 0, contiguity: Contiguity::Preferred };
+        if let Some((pool, addresses)) = self.find_free_addresses(&request) {
             let address = addresses.first().copied();
             address.map(|address| (pool.clone(), address)).ok_or(Waiting::UnknownPool { pools: vec![pool] })
         } else {
             let family = self.family_of(&first).unwrap_or(crate::Family::V4);
-            Err(Waiting::Exhausted { family, tried: self.rooms(&pool, 1) })
+            Err(Waiting::Exhausted { family, tried: self.free_space_by_pool(&pool, 1) })
         }
     }
 
     /// The preconditions of a pending item.
-    pub(super) fn conditions_of_item(&self, name: &Name, position: u32) -> Vec<Condition> {
-        let item = self.item(name, position);
-        let Some((pool, asked)) = item.and_then(|item| Some((external(item.pool.as_ref()?), item.asked))) else {
+    pub(super) fn egress_item_conditions(&self, name: &Name, position: u32) -> Vec<Condition> {
+        let item = self.egress_item(name, position);
+        let Some((pool, asked)) = item.and_then(|item| Some((external_pool_id(item.pool.as_ref()?), item.asked)))
+        else {
             return vec![Condition::Never];
         };
         if !self.tables().pools().contains_key(&pool) {
             return vec![Condition::Never];
         }
         // The Egress can get its own closed address at once: R4.23, R4.24.
-        let space = self.spaces().pool(&pool);
-        let mut kept = self.holders().cooling_for(&OwnerKey::Egress(name.clone())).into_iter();
+        let space = self.spaces().free_space(&pool);
+        let mut kept = self.holders().cooling_addresses_of(&OwnerKey::Egress(name.clone())).into_iter();
         if kept.any(|own| asked.is_none_or(|asked| asked == own) && space.is_some_and(|space| space.is_closed(own))) {
             return Vec::new();
         }
@@ -332,20 +339,20 @@ impl Ledger {
 
     /// The current pending reason of an Egress's item, if it is pending.
     pub fn item_waiting(&self, name: &Name, position: u32) -> Option<Waiting> {
-        let item = self.item(name, position)?;
+        let item = self.egress_item(name, position)?;
         let (_, recorded) = item.waiting.clone()?;
         if recorded == Waiting::Queued {
             return Some(recorded);
         }
-        Some(self.find_for_item(name, &item, None).err().unwrap_or(recorded))
+        Some(self.find_address_for_egress_item(name, &item, None).err().unwrap_or(recorded))
     }
 
-    pub(super) fn item(&self, name: &Name, position: u32) -> Option<EgressItemRow> {
+    pub(super) fn egress_item(&self, name: &Name, position: u32) -> Option<EgressItemRow> {
         let row = self.tables().egresses().get(name)?;
         row.items.get(usize::try_from(position).ok()?).cloned()
     }
 
-    fn set_item(&mut self, name: &Name, position: u32, item: EgressItemRow, stamp: Stamp) {
+    fn set_egress_item(&mut self, name: &Name, position: u32, item: EgressItemRow, stamp: Stamp) {
         let Some(mut row) = self.tables().egresses().get(name).cloned() else { return };
         if let Some(slot) = usize::try_from(position).ok().and_then(|at| row.items.get_mut(at)) {
             *slot = item;
@@ -355,41 +362,41 @@ impl Ledger {
     }
 
     /// Unassigns and releases an egress IP: R10.19.
-    fn free_item(&mut self, address: IpAddr) {
+    fn release_egress_ip(&mut self, address: IpAddr) {
         self.unplace(address, MoveReason::AddressGone);
-        self.release(address);
+        self.release_address(address);
     }
 
     /// Reconciles an Egress's items with a pool that changed or was deleted: R10.15 to R10.17.
-    pub(super) fn look_at_items(&mut self, name: &Name, pool: &PoolId) {
+    pub(super) fn reconcile_egress_with_pool(&mut self, name: &Name, pool: &PoolId) {
         let items = self.tables().egresses().get(name).map(|row| row.items.clone()).unwrap_or_default();
         for (position, item) in (0u32..).zip(items).filter(|(_, item)| item.pool.as_ref() == Some(&pool.name)) {
             match item.granted() {
-                Some(address) if self.is_live(pool, address) => continue,
+                Some(address) if self.is_in_effective_ranges(pool, address) => continue,
                 Some(address) => {
-                    self.free_item(address);
-                    self.forget_chosen(name, position);
+                    self.release_egress_ip(address);
+                    self.clear_chosen_address(name, position);
                 }
                 None if self.tables().pools().contains_key(pool) => continue,
                 None => {}
             }
-            self.serve_item(name, position, None);
+            self.allocate_egress_item(name, position, None);
         }
     }
 
-    fn forget_chosen(&mut self, name: &Name, position: u32) {
-        if let Some(item) = self.item(name, position) {
+    fn clear_chosen_address(&mut self, name: &Name, position: u32) {
+        if let Some(item) = self.egress_item(name, position) {
             let stamp = self.tables().egresses().get(name).map(|row| row.stamp).unwrap_or_default();
-            self.set_item(name, position, EgressItemRow { chosen: None, ..item }, stamp);
+            self.set_egress_item(name, position, EgressItemRow { chosen: None, ..item }, stamp);
         }
     }
 
     /// R10.18
     pub(super) fn delete_egress(&mut self, source: &Source, delete: &DeleteEgress) -> Result<Outcome, Rejection> {
-        let Some(row) = self.tables().egresses().get(&delete.name) else { return Ok(not_held(None, None)) };
-        same_source("Egress", &delete.name, &row.source, source)?;
+        let Some(row) = self.tables().egresses().get(&delete.name) else { return Ok(not_held_outcome(None, None)) };
+        check_same_source("Egress", &delete.name, &row.source, source)?;
         if row.uid != delete.uid {
-            return Ok(not_held(Some(row.uid.clone()), Some(row.stamp.revision)));
+            return Ok(not_held_outcome(Some(row.uid.clone()), Some(row.stamp.revision)));
         }
         self.remove_egress(&delete.name);
         Ok(Outcome::default())
@@ -403,7 +410,7 @@ impl Ledger {
         self.remove::<EgressSpread>(name);
         for item in &row.items {
             if let Some(address) = item.granted() {
-                self.free_item(address);
+                self.release_egress_ip(address);
             }
         }
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Ledger;
 use super::nodes::check_node_name;
-use super::refusals::at_most;
+use super::rejections::check_at_most;
 use crate::Name;
 use crate::change::Event;
 use crate::outcome::{Outcome, Rejection};
@@ -15,11 +15,11 @@ const POOL_NAME_MAX: usize = 253;
 
 /// R23.7
 fn check_bounds(put: &PutExclusions) -> Result<(), Rejection> {
-    at_most("nodes", put.nodes.len(), PutExclusions::MAX, "Nodes")?;
+    check_at_most("nodes", put.nodes.len(), PutExclusions::MAX, "Nodes")?;
     for (node, pools) in &put.nodes {
         check_node_name("node", node)?;
-        at_most("pools", pools.len(), PutExclusions::POOLS_MAX, "pools")?;
-        pools.iter().try_for_each(|pool| at_most("pool", pool.len(), POOL_NAME_MAX, "bytes"))?;
+        check_at_most("pools", pools.len(), PutExclusions::POOLS_MAX, "pools")?;
+        pools.iter().try_for_each(|pool| check_at_most("pool", pool.len(), POOL_NAME_MAX, "bytes"))?;
     }
     Ok(())
 }

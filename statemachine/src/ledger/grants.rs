@@ -5,8 +5,8 @@ use std::net::IpAddr;
 
 use super::Ledger;
 use super::derived::holders::OwnerKey;
-use super::refusals::{malformed, may_end, not_held, unknown};
-use super::search::Ask;
+use super::rejections::{check_may_release, malformed, not_held_outcome, unknown};
+use super::search::AllocationRequest;
 use super::tenants::Tenant;
 use crate::command::{Contiguity, Grant, Owner, OwnerRef, PodOwner, ReleaseGrant, ReserveSpec};
 use crate::holder::Holder;
@@ -41,11 +41,11 @@ fn check_grant(grant: &Grant) -> Result<(), Rejection> {
     if grant.pools.is_empty() {
         return Err(malformed("pools", "", "at least one pool"));
     }
-    check_wish(&grant.pools, &grant.addresses)
+    check_request_limits(&grant.pools, &grant.addresses)
 }
 
 /// Rejects too many pools or requested addresses: R9.5.
-pub(super) fn check_wish(pools: &[Name], addresses: &[IpAddr]) -> Result<(), Rejection> {
+pub(super) fn check_request_limits(pools: &[Name], addresses: &[IpAddr]) -> Result<(), Rejection> {
     if pools.len() > ReserveSpec::POOLS_MAX {
         let allowed = format!("at most {} pools", ReserveSpec::POOLS_MAX);
         return Err(malformed("pools", &format!("{} pools", pools.len()), &allowed));
@@ -61,7 +61,7 @@ pub(super) fn check_wish(pools: &[Name], addresses: &[IpAddr]) -> Result<(), Rej
 }
 
 /// Only named owners and Pods have both.
-fn identity(holder: &Holder) -> Option<(&Name, &Source)> {
+fn uid_and_source(holder: &Holder) -> Option<(&Name, &Source)> {
     match holder {
         Holder::Named { uid, source, .. } => Some((uid, source)),
         Holder::Pod { pod, source } => Some((&pod.uid, source)),
@@ -69,8 +69,10 @@ fn identity(holder: &Holder) -> Option<(&Name, &Source)> {
     }
 }
 
-pub(super) fn same(a: &Holder, b: &Holder) -> bool {
-    OwnerKey::of(a) == OwnerKey::of(b) && identity(a).is_some() && identity(a).unzip().0 == identity(b).unzip().0
+pub(super) fn is_same_owner(a: &Holder, b: &Holder) -> bool {
+    OwnerKey::from_holder(a) == OwnerKey::from_holder(b)
+        && uid_and_source(a).is_some()
+        && uid_and_source(a).unzip().0 == uid_and_source(b).unzip().0
 }
 
 impl Ledger {
@@ -82,51 +84,52 @@ impl Ledger {
                 self.take_over_and_bind(source, pod, at, &grant.pools)?;
                 return Ok(Outcome::default());
             }
-            if let Some((id, ordinal)) = self.bound_by_uid(&pod.uid) {
-                return Ok(Outcome { granted: self.used(&id, ordinal), ..Outcome::default() });
+            if let Some((id, ordinal)) = self.find_binding_by_uid(&pod.uid) {
+                return Ok(Outcome { granted: self.grants_used_by_pod(&id, ordinal), ..Outcome::default() });
             }
         }
-        let pools = self.known_pools(grant.kind, &grant.pools)?;
-        let (new, tenant) = (grant.owner.holder(source), Tenant::of(&grant.owner));
-        let held = self.held_by(&OwnerKey::of(&new));
+        let pools = self.resolve_pools(grant.kind, &grant.pools)?;
+        let (new, tenant) = (grant.owner.holder(source), Tenant::from_owner(&grant.owner));
+        let held = self.owner_grants(&OwnerKey::from_holder(&new));
         if held.is_empty() {
-            return self.grant_new(&new, tenant, &pools, &grant.addresses);
+            return self.allocate_for_new_owner(&new, tenant, &pools, &grant.addresses);
         }
-        let same_uid = identity(&held[0].1.holder).map(|(uid, _)| uid) == identity(&new).map(|(uid, _)| uid);
+        let same_uid =
+            uid_and_source(&held[0].1.holder).map(|(uid, _)| uid) == uid_and_source(&new).map(|(uid, _)| uid);
         if !same_uid {
             let owner = grant.owner.reference();
-            for (_, recorded) in held.iter().filter_map(|(_, row)| identity(&row.holder)) {
-                may_end("owner", &owner, recorded, source)?;
+            for (_, recorded) in held.iter().filter_map(|(_, row)| uid_and_source(&row.holder)) {
+                check_may_release("owner", &owner, recorded, source)?;
             }
         }
         if !same_uid && matches!(grant.owner, Owner::Pod(_)) {
             // This is safe: a rejected grant rolls back the whole command.
             self.release_all(&held);
-            return self.grant_new(&new, tenant, &pools, &grant.addresses);
+            return self.allocate_for_new_owner(&new, tenant, &pools, &grant.addresses);
         }
-        self.still_fits(&held, &pools, &grant.addresses)?;
+        self.check_grants_match_request(&held, &pools, &grant.addresses)?;
         if same_uid {
-            return Ok(granted(&held));
+            return Ok(granted_outcome(&held));
         }
         for (address, _) in &held {
-            self.transfer(*address, new.clone());
+            self.transfer_address(*address, new.clone());
         }
-        Ok(granted(&self.held_by(&OwnerKey::of(&new))))
+        Ok(granted_outcome(&self.owner_grants(&OwnerKey::from_holder(&new))))
     }
 
     /// The addresses that an owner holds, ascending.
-    pub(super) fn held_by(&self, owner: &OwnerKey) -> Vec<(IpAddr, GrantRow)> {
+    pub(super) fn owner_grants(&self, owner: &OwnerKey) -> Vec<(IpAddr, GrantRow)> {
         let row = |address: IpAddr| self.tables().grants().get(&address).map(|row| (address, row));
-        self.holders().of_owner(owner).filter_map(row).collect()
+        self.holders().owner_addresses(owner).filter_map(row).collect()
     }
 
     /// The addresses that a Pod of this name holds outside reservations, ascending.
-    pub(super) fn held_by_pod(&self, namespace: &Name, name: &Name) -> Vec<(IpAddr, GrantRow)> {
-        self.held_by(&OwnerKey::Pod(namespace.clone(), name.clone()))
+    pub(super) fn pod_grants(&self, namespace: &Name, name: &Name) -> Vec<(IpAddr, GrantRow)> {
+        self.owner_grants(&OwnerKey::Pod(namespace.clone(), name.clone()))
     }
 
     /// Rejects a `Grant` that does not match the owner's addresses: R9.9, R9.10.
-    pub(super) fn still_fits(
+    pub(super) fn check_grants_match_request(
         &self,
         held: &[(IpAddr, GrantRow)],
         pools: &[PoolId],
@@ -135,7 +138,7 @@ impl Ledger {
         let fits = |(address, row): &(IpAddr, GrantRow)| {
             let by_name = asked.iter().find(|other| Family::of(**other) == Family::of(*address));
             pools.contains(&row.pool)
-                && self.is_live(&row.pool, *address)
+                && self.is_in_effective_ranges(&row.pool, *address)
                 && by_name.is_none_or(|other| other == address)
         };
         // One that fits is enough for its family: R9.11.
@@ -155,7 +158,7 @@ impl Ledger {
     }
 
     /// R9.6
-    pub(super) fn known_pools(&self, kind: PoolKind, names: &[Name]) -> Result<Vec<PoolId>, Rejection> {
+    pub(super) fn resolve_pools(&self, kind: PoolKind, names: &[Name]) -> Result<Vec<PoolId>, Rejection> {
         let pools: Vec<PoolId> = names.iter().map(|name| PoolId { kind, name: name.clone() }).collect();
         match pools.iter().find(|pool| !self.tables().pools().contains_key(*pool)) {
             Some(missing) => Err(unknown(kind.name(), &missing.name)),
@@ -163,32 +166,32 @@ impl Ledger {
         }
     }
 
-    pub(super) fn of_family(&self, pools: &[PoolId], family: Family) -> Vec<PoolId> {
+    pub(super) fn pools_of_family(&self, pools: &[PoolId], family: Family) -> Vec<PoolId> {
         pools.iter().filter(|pool| self.family_of(pool) == Some(family)).cloned().collect()
     }
 
     /// Grants one address of each family of the pools, or nothing: R9.1, R9.2, R20.10.
-    pub(super) fn grant_new(
+    pub(super) fn allocate_for_new_owner(
         &mut self,
         new: &Holder,
         tenant: Option<Tenant<'_>>,
         pools: &[PoolId],
         asked: &[IpAddr],
     ) -> Result<Outcome, Rejection> {
-        let owner = OwnerKey::of(new);
+        let owner = OwnerKey::from_holder(new);
         let mut chosen: Vec<(PoolId, IpAddr)> = Vec::new();
         for family in Family::ALL {
-            let of_family = self.of_family(pools, family);
+            let of_family = self.pools_of_family(pools, family);
             let by_name = asked.iter().find(|address| Family::of(**address) == family);
             if let Some(address) = by_name {
                 let giving = if of_family.is_empty() { pools } else { &of_family };
-                let pool = self.asked_for(&owner, giving, *address)?;
-                if let Some(barred) = tenant.and_then(|tenant| self.barred(&pool, tenant, 1)) {
+                let pool = self.check_requested_address(&owner, giving, *address)?;
+                if let Some(barred) = tenant.and_then(|tenant| self.find_tenant_denial(&pool, tenant, 1)) {
                     return Err(Rejection::Barred(barred));
                 }
                 chosen.push((pool, *address));
             } else if !of_family.is_empty() {
-                let open = match tenant.map(|tenant| self.open(&of_family, tenant, 1)) {
+                let open = match tenant.map(|tenant| self.partition_pools_by_access(&of_family, tenant, 1)) {
                     None => of_family,
                     Some((open, barred)) => match barred.into_iter().next().filter(|_| open.is_empty()) {
                         Some(first) => return Err(Rejection::Barred(first)),
@@ -196,48 +199,54 @@ impl Ledger {
                     },
                 };
                 let contiguity = Contiguity::Preferred;
-                let ask = Ask { owner: &owner, pools: &open, count: 1, headroom: 0, contiguity };
-                let found = self.search(&ask).and_then(|(pool, addresses)| Some((pool, *addresses.first()?)));
-                chosen.push(found.ok_or_else(|| self.exhausted(&open))?);
+                let request = AllocationRequest { owner: &owner, pools: &open, count: 1, headroom: 0, contiguity };
+                let found =
+                    self.find_free_addresses(&request).and_then(|(pool, addresses)| Some((pool, *addresses.first()?)));
+                chosen.push(found.ok_or_else(|| self.exhausted_rejection(&open))?);
             }
         }
         let mut outcome = Outcome::default();
         for (pool, address) in &chosen {
-            self.note(&owner, pool, *address);
+            self.record_allocation_notes(&owner, pool, *address);
         }
         for (pool, address) in chosen {
-            let stamp = self.grant(address, &pool, new.clone());
-            outcome.granted.push(Granted::one(pool, address, None, stamp.revision));
+            let stamp = self.grant_address(address, &pool, new.clone());
+            outcome.granted.push(Granted::single(pool, address, None, stamp.revision));
         }
         Ok(outcome)
     }
 
     /// Returns the pool of an explicitly requested address, if the owner may have it: R4.16.
-    fn asked_for(&self, owner: &OwnerKey, pools: &[PoolId], address: IpAddr) -> Result<PoolId, Rejection> {
-        let Some(pool) = self.pool_giving(pools, address) else {
+    fn check_requested_address(
+        &self,
+        owner: &OwnerKey,
+        pools: &[PoolId],
+        address: IpAddr,
+    ) -> Result<PoolId, Rejection> {
+        let Some(pool) = self.find_pool_containing(pools, address) else {
             return Err(Rejection::AddressOutside { address, pools: pools.to_vec() });
         };
-        if let Some(by) = self.taken_by(address, owner) {
+        if let Some(by) = self.blocking_holder(address, owner) {
             return Err(Rejection::AddressHeld { address, by });
         }
-        match self.withheld_by_name(address) {
+        match self.why_request_is_withheld(address) {
             Some(why) => Err(Rejection::AddressWithheld { address, why }),
             None => Ok(pool.clone()),
         }
     }
 
     /// Releases the addresses outside reservations of a Pod with this name but another UID.
-    pub(super) fn free_former_pod(&mut self, namespace: &Name, name: &Name, uid: &Name) {
-        for (address, row) in self.held_by_pod(namespace, name) {
-            if identity(&row.holder).is_some_and(|(held_by, _)| held_by != uid) {
-                self.release(address);
+    pub(super) fn release_previous_pod_grants(&mut self, namespace: &Name, name: &Name, uid: &Name) {
+        for (address, row) in self.pod_grants(namespace, name) {
+            if uid_and_source(&row.holder).is_some_and(|(held_by, _)| held_by != uid) {
+                self.release_address(address);
             }
         }
     }
 
     /// R9.3
-    fn exhausted(&self, pools: &[PoolId]) -> Rejection {
-        match self.rooms(pools, 1).pop() {
+    fn exhausted_rejection(&self, pools: &[PoolId]) -> Rejection {
+        match self.free_space_by_pool(pools, 1).pop() {
             Some(room) => Rejection::PoolExhausted {
                 pool: room.pool,
                 needed: room.needed,
@@ -253,43 +262,45 @@ impl Ledger {
         let (owner, bound) = match &release.owner {
             OwnerRef::Named(name) => (OwnerKey::Named(name.clone()), None),
             OwnerRef::Pod(namespace, name) => {
-                let bound = self.bound_by_name(namespace, name);
+                let bound = self.find_binding_by_name(namespace, name);
                 (OwnerKey::Pod(namespace.clone(), name.clone()), bound)
             }
         };
-        let held = self.held_by(&owner);
-        let outside = held.iter().any(|(_, row)| identity(&row.holder).is_some_and(|(uid, _)| *uid == release.uid));
+        let held = self.owner_grants(&owner);
+        let outside =
+            held.iter().any(|(_, row)| uid_and_source(&row.holder).is_some_and(|(uid, _)| *uid == release.uid));
         if let Some(key) = bound
             && let Some(row) = self.tables().ordinals().get(&key)
             && let Some(pod) = &row.pod
         {
             let right = pod.pod.uid == release.uid;
             if right || !outside {
-                may_end("Pod", &release.owner, &pod.source, source)?;
+                check_may_release("Pod", &release.owner, &pod.source, source)?;
             }
             if right {
                 // Another Pod of this name keeps its addresses: R7.10.
-                let own =
-                    |(_, row): &&(IpAddr, GrantRow)| identity(&row.holder).is_some_and(|(uid, _)| *uid == release.uid);
+                let own = |(_, row): &&(IpAddr, GrantRow)| {
+                    uid_and_source(&row.holder).is_some_and(|(uid, _)| *uid == release.uid)
+                };
                 let own: Vec<(IpAddr, GrantRow)> = held.iter().filter(own).cloned().collect();
-                for (_, recorded) in own.iter().filter_map(|(_, row)| identity(&row.holder)) {
-                    may_end("owner", &release.owner, recorded, source)?;
+                for (_, recorded) in own.iter().filter_map(|(_, row)| uid_and_source(&row.holder)) {
+                    check_may_release("owner", &release.owner, recorded, source)?;
                 }
-                self.unbind_everywhere(&release.uid);
+                self.unbind_pod(&release.uid);
                 self.release_all(&own);
                 return Ok(Outcome::default());
             }
             if !outside {
-                return Ok(not_held(Some(pod.pod.uid.clone()), Some(row.stamp.revision)));
+                return Ok(not_held_outcome(Some(pod.pod.uid.clone()), Some(row.stamp.revision)));
             }
         }
-        let Some((_, first)) = held.first() else { return Ok(not_held(None, None)) };
-        let Some((uid, recorded)) = identity(&first.holder) else { return Ok(not_held(None, None)) };
-        may_end("owner", &release.owner, recorded, source)?;
+        let Some((_, first)) = held.first() else { return Ok(not_held_outcome(None, None)) };
+        let Some((uid, recorded)) = uid_and_source(&first.holder) else { return Ok(not_held_outcome(None, None)) };
+        check_may_release("owner", &release.owner, recorded, source)?;
         let meant = |(_, row): &&(IpAddr, GrantRow)| release.revision.is_none_or(|asked| row.stamp.revision == asked);
         let meant: Vec<(IpAddr, GrantRow)> = held.iter().filter(meant).cloned().collect();
         if !outside || meant.is_empty() {
-            return Ok(not_held(Some(uid.clone()), Some(first.stamp.revision)));
+            return Ok(not_held_outcome(Some(uid.clone()), Some(first.stamp.revision)));
         }
         self.release_all(&meant);
         Ok(Outcome::default())
@@ -297,12 +308,13 @@ impl Ledger {
 
     fn release_all(&mut self, held: &[(IpAddr, GrantRow)]) {
         for (address, _) in held {
-            self.release(*address);
+            self.release_address(*address);
         }
     }
 }
 
-fn granted(held: &[(IpAddr, GrantRow)]) -> Outcome {
-    let run = |(address, row): &(IpAddr, GrantRow)| Granted::one(row.pool.clone(), *address, None, row.stamp.revision);
+fn granted_outcome(held: &[(IpAddr, GrantRow)]) -> Outcome {
+    let run =
+        |(address, row): &(IpAddr, GrantRow)| Granted::single(row.pool.clone(), *address, None, row.stamp.revision);
     Outcome { granted: held.iter().map(run).collect(), ..Outcome::default() }
 }

@@ -12,33 +12,33 @@ use crate::{Name, Range};
 
 impl Ledger {
     /// R3.19
-    pub(super) fn is_live(&self, pool: &PoolId, address: IpAddr) -> bool {
-        self.spaces().is_live(pool, address)
+    pub(super) fn is_in_effective_ranges(&self, pool: &PoolId, address: IpAddr) -> bool {
+        self.spaces().is_in_effective_ranges(pool, address)
     }
 
     /// R4.1, R4.7
-    pub(super) fn grant(&mut self, address: IpAddr, pool: &PoolId, holder: Holder) -> Stamp {
-        self.forget_cooling(address);
+    pub(super) fn grant_address(&mut self, address: IpAddr, pool: &PoolId, holder: Holder) -> Stamp {
+        self.clear_cooling(address);
         let stamp = self.emit(Event::Granted { address, pool: pool.clone(), holder: holder.clone() });
         if let Holder::Egress { name } = &holder {
             self.stamp_egress(name, stamp);
         }
         self.put(address, GrantRow { pool: pool.clone(), holder, stamp });
-        self.stamp_use(pool, address, stamp);
+        self.stamp_pool_use(pool, address, stamp);
         stamp
     }
 
-    pub(super) fn transfer(&mut self, address: IpAddr, to: Holder) {
+    pub(super) fn transfer_address(&mut self, address: IpAddr, to: Holder) {
         let Some(GrantRow { pool, holder: from, .. }) = self.tables().grants().get(&address) else { return };
         let stamp = self.emit(Event::Transferred { address, pool: pool.clone(), from, to: to.clone() });
-        self.stamp_use(&pool, address, stamp);
+        self.stamp_pool_use(&pool, address, stamp);
         self.put(address, GrantRow { pool, holder: to, stamp });
     }
 
     /// Frees an address: R4.2 to R4.5, R4.21, R19.9.
-    pub(super) fn release(&mut self, address: IpAddr) {
+    pub(super) fn release_address(&mut self, address: IpAddr) {
         let Some(GrantRow { pool, holder, .. }) = self.tables().grants().get(&address) else { return };
-        let live = self.is_live(&pool, address);
+        let live = self.is_in_effective_ranges(&pool, address);
         let retired = self.tables().retired().get(&pool).filter(|row| row.ranges.iter().any(|r| r.contains(address)));
         let is_retired = !live && retired.is_some();
         let cool_down = match (&holder, live) {
@@ -52,7 +52,7 @@ impl Ledger {
         let strict = until.is_some() && live && self.tables().pools().get(&pool).is_some_and(|row| row.wanted.strict);
         let stamp =
             self.emit(Event::Released { address, pool: pool.clone(), holder: holder.clone(), cooling_until: until });
-        self.stamp_use(&pool, address, stamp);
+        self.stamp_pool_use(&pool, address, stamp);
         if let Holder::Egress { name } = &holder {
             self.stamp_egress(name, stamp);
         }
@@ -61,15 +61,15 @@ impl Ledger {
             self.put(address, CoolingRow { since, until, strict, former: holder, pool: pool.clone() });
         }
         if is_retired {
-            self.shrink_retired(&pool);
+            self.shrink_retired_pool(&pool);
         }
     }
 
     /// An address of a retired pool was freed: R15.2.
-    fn shrink_retired(&mut self, pool: &PoolId) {
-        let held = self.spaces().strays_len(pool);
+    fn shrink_retired_pool(&mut self, pool: &PoolId) {
+        let held = self.spaces().count_retired_addresses(pool);
         if held == 0 {
-            self.drop_retired(pool);
+            self.remove_retired_pool(pool);
         } else if let Some(row) = self.tables().retired().get(pool).cloned() {
             let stamp = self.emit(Event::Retired { pool: pool.clone(), held });
             self.put(pool.clone(), RetiredRow { stamp, ..row });
@@ -77,36 +77,36 @@ impl Ledger {
     }
 
     /// Removes a retired pool that has no allocated address left: R3.30.
-    fn drop_retired(&mut self, pool: &PoolId) {
+    fn remove_retired_pool(&mut self, pool: &PoolId) {
         if let Some(row) = self.remove::<RetiredRow>(pool) {
             self.emit(Event::Retired { pool: pool.clone(), held: 0 });
-            self.forget_stray_cooling(&row.ranges);
+            self.clear_cooling_outside_pools(&row.ranges);
         }
     }
 
     /// Gives a retired row these ranges, or ends it if nothing of it is held.
-    pub(super) fn put_retired(&mut self, pool: &PoolId, ranges: Vec<Range>, cool_down: u64) {
-        let held = self.spaces().strays_len(pool);
+    pub(super) fn put_retired_pool(&mut self, pool: &PoolId, ranges: Vec<Range>, cool_down: u64) {
+        let held = self.spaces().count_retired_addresses(pool);
         if held == 0 {
-            return self.drop_retired(pool);
+            return self.remove_retired_pool(pool);
         }
         let stamp = self.emit(Event::Retired { pool: pool.clone(), held });
         self.put(pool.clone(), RetiredRow { ranges, cool_down, stamp });
     }
 
     /// Ends the cooling of addresses in these ranges that no pool has any more: R4.8, R19.11.
-    pub(super) fn forget_stray_cooling(&mut self, ranges: &[Range]) {
+    pub(super) fn clear_cooling_outside_pools(&mut self, ranges: &[Range]) {
         for range in ranges {
             let cooling = self.tables().cooling().range(range.first()..=range.last());
             let for_a_time = cooling.filter(|(_, row)| row.until.is_some()).map(|(address, _)| address);
-            let stray: Vec<IpAddr> = for_a_time.filter(|address| !self.spaces().is_anywhere(*address)).collect();
+            let stray: Vec<IpAddr> = for_a_time.filter(|address| !self.spaces().is_in_any_pool(*address)).collect();
             for address in stray {
-                self.forget_cooling(address);
+                self.clear_cooling(address);
             }
         }
     }
 
-    pub(super) fn forget_cooling(&mut self, address: IpAddr) {
+    pub(super) fn clear_cooling(&mut self, address: IpAddr) {
         self.remove::<CoolingRow>(&address);
     }
 
@@ -114,15 +114,15 @@ impl Ledger {
     pub(super) fn end_cool_down(&mut self, address: IpAddr) {
         self.now.cause = Cause::Deadline;
         let stamp = self.emit(Event::Cooled { address });
-        self.forget_cooling(address);
-        if let Some(pool) = self.spaces().pool_with(address).cloned() {
-            self.stamp_use(&pool, address, stamp);
+        self.clear_cooling(address);
+        if let Some(pool) = self.spaces().pool_containing(address).cloned() {
+            self.stamp_pool_use(&pool, address, stamp);
         }
     }
 
     /// Records that an address of a pool was granted, bound or released: R15.6, R15.9.
-    pub(super) fn stamp_use(&mut self, pool: &PoolId, address: IpAddr, stamp: Stamp) {
-        if self.is_live(pool, address) && self.tables().pools().contains_key(pool) {
+    pub(super) fn stamp_pool_use(&mut self, pool: &PoolId, address: IpAddr, stamp: Stamp) {
+        if self.is_in_effective_ranges(pool, address) && self.tables().pools().contains_key(pool) {
             self.put(pool.clone(), PoolUse { stamp });
         }
     }

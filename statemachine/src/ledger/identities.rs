@@ -28,11 +28,11 @@ impl Ledger {
             ObjectId::Egress(name) => tables.egresses().get(name).map(|row| (row.source.clone(), row.uid.clone())),
             ObjectId::Node(name) => tables.nodes().get(name).map(|row| (row.source.clone(), row.uid.clone())),
             ObjectId::Pod(namespace, name) => {
-                let bound = self.bound_by_name(namespace, name);
+                let bound = self.find_binding_by_name(namespace, name);
                 if let Some(bound) = bound.and_then(|at| tables.ordinals().get(&at)?.pod) {
                     return Some((bound.source, bound.pod.uid));
                 }
-                self.held_by_pod(namespace, name).into_iter().find_map(|(_, row)| match row.holder {
+                self.pod_grants(namespace, name).into_iter().find_map(|(_, row)| match row.holder {
                     Holder::Pod { pod, source } => Some((source, pod.uid)),
                     _ => None,
                 })
@@ -47,29 +47,31 @@ impl Ledger {
         if bindings.is_empty() {
             return self.granted_to_pod(namespace, name, uid);
         }
-        let of = |family| bindings.iter().filter_map(move |((id, ordinal), _)| self.used_by_pod(id, *ordinal, family));
+        let of = |family| {
+            bindings.iter().filter_map(move |((id, ordinal), _)| self.address_used_by_pod(id, *ordinal, family))
+        };
         Family::ALL.into_iter().flat_map(of).collect()
     }
 
     /// The addresses that the Pod of this name and UID holds outside reservations, ascending.
     pub fn granted_to_pod(&self, namespace: &Name, name: &Name, uid: &Name) -> Vec<IpAddr> {
         let own = |(_, row): &(IpAddr, GrantRow)| matches!(&row.holder, Holder::Pod { pod, .. } if pod.uid == *uid);
-        self.held_by_pod(namespace, name).into_iter().filter(own).map(|(address, _)| address).collect()
+        self.pod_grants(namespace, name).into_iter().filter(own).map(|(address, _)| address).collect()
     }
 
     /// Whether the Pod of this UID is bound to an ordinal.
     pub fn is_bound(&self, uid: &Name) -> bool {
-        self.bound_by_uid(uid).is_some()
+        self.find_binding_by_uid(uid).is_some()
     }
 
     /// The addresses that a named owner holds, ascending.
     pub fn addresses_of_owner(&self, name: &Name) -> Vec<IpAddr> {
-        self.holders().of_owner(&OwnerKey::Named(name.clone())).collect()
+        self.holders().owner_addresses(&OwnerKey::Named(name.clone())).collect()
     }
 
     /// The grants of the named owners whose names begin with this text.
     pub fn grants_of_owners<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = GrantRow> + 'a {
-        let from = self.holders().of_owners_from(OwnerKey::Named(prefix.into()));
+        let from = self.holders().owner_addresses_from(OwnerKey::Named(prefix.into()));
         let held =
             from.take_while(move |(owner, _)| matches!(owner, OwnerKey::Named(name) if name.starts_with(prefix)));
         held.filter_map(|(_, address)| self.tables().grants().get(&address))
@@ -77,7 +79,7 @@ impl Ledger {
 
     /// The grants of Pods outside reservations.
     pub fn grants_of_pods(&self) -> impl Iterator<Item = GrantRow> + '_ {
-        let held = self.holders().of_owners_from(OwnerKey::Pod(Name::default(), Name::default()));
+        let held = self.holders().owner_addresses_from(OwnerKey::Pod(Name::default(), Name::default()));
         held.filter_map(|(_, address)| self.tables().grants().get(&address))
     }
 
@@ -89,14 +91,21 @@ impl Ledger {
     /// The ordinals of a StatefulSet that hold addresses and have no Pod. A Pod that was not reported yet may still use
     /// these addresses.
     pub fn unbound(&self, id: &StatefulSetId) -> Held {
-        let known =
-            self.holders().of(id).map(|held| held.some_ordinals_from(0, usize::MAX)).unwrap_or_default().into_iter();
-        known.filter(|ordinal| !self.has_pod(id, *ordinal)).map(|ordinal| (ordinal, self.held(id, ordinal))).collect()
+        let known = self
+            .holders()
+            .reservation_holdings(id)
+            .map(|held| held.ordinals_from(0, usize::MAX))
+            .unwrap_or_default()
+            .into_iter();
+        known
+            .filter(|ordinal| !self.has_pod(id, *ordinal))
+            .map(|ordinal| (ordinal, self.pools_by_address_of_ordinal(id, ordinal)))
+            .collect()
     }
 
     /// The reservations whose specs name a pool, by id.
     pub fn naming(&self, pool: &PoolId) -> impl Iterator<Item = &StatefulSetId> {
-        self.derived().naming.users(pool).filter_map(|user| match user {
+        self.derived().pool_users.users(pool).filter_map(|user| match user {
             PoolUser::Reservation(id) => Some(id),
             PoolUser::Egress(_) => None,
         })
@@ -104,12 +113,12 @@ impl Ledger {
 
     /// The StatefulSet and the ordinal to which a Pod of this name is bound, with the addresses of the ordinal.
     pub fn bound_to(&self, namespace: &Name, name: &Name) -> Option<(StatefulSetId, Held)> {
-        let (id, ordinal) = self.bound_by_name(namespace, name)?;
-        let held = Held::from([(ordinal, self.held(&id, ordinal))]);
+        let (id, ordinal) = self.find_binding_by_name(namespace, name)?;
+        let held = Held::from([(ordinal, self.pools_by_address_of_ordinal(&id, ordinal))]);
         Some((id, held))
     }
 
-    fn held(&self, id: &StatefulSetId, ordinal: u32) -> BTreeMap<IpAddr, Name> {
+    fn pools_by_address_of_ordinal(&self, id: &StatefulSetId, ordinal: u32) -> BTreeMap<IpAddr, Name> {
         let addresses = self.addresses_of_ordinal(id, ordinal).into_iter();
         let pool = |address| Some((address, self.tables().grants().get(&address)?.pool.name));
         addresses.filter_map(pool).collect()

@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 
 use super::Ledger;
-use super::refusals::{malformed, unknown};
+use super::rejections::{malformed, unknown};
 use crate::change::{Cause, Event};
 use crate::command::{Fence, Kubelet, LosePod};
 use crate::holder::PodRef;
@@ -15,11 +15,11 @@ use crate::{Name, rules};
 
 impl Ledger {
     /// R19.1, R19.3, R19.12 to R19.14
-    pub(super) fn lose_pod(&mut self, command: &LosePod) -> Result<Outcome, Rejection> {
+    pub(super) fn handle_lost_pod(&mut self, command: &LosePod) -> Result<Outcome, Rejection> {
         if command.node.as_ref().is_some_and(|node| node.is_empty() || node.len() > 253) {
             return Err(malformed("node", command.node.as_deref().unwrap_or_default(), "1 to 253 bytes"));
         }
-        if self.mode() == Mode::Antrea || self.relies_on_agents(command.node.as_ref()) {
+        if self.mode() == Mode::Antrea || self.is_termination_reported_by_agents(command.node.as_ref()) {
             return Ok(Outcome::default());
         }
         let LosePod { namespace, name, uid, node, grace } = command.clone();
@@ -35,16 +35,16 @@ impl Ledger {
         }
         let pod = PodRef { namespace, name, uid, container_id: None, interface: None };
         let lost = LostPod { pod, node, grace, since, until };
-        if self.derived().lost.end_of(self.tables(), &lost) > since {
+        if self.derived().lost.termination_time(self.tables(), &lost) > since {
             for address in addresses {
-                self.record_lost(address, &lost);
+                self.record_lost_pod(address, &lost);
             }
         }
         Ok(Outcome::default())
     }
 
     /// Whether a Pod without attachments counts as ended: R19.13, R19.14.
-    fn relies_on_agents(&self, node: Option<&Name>) -> bool {
+    fn is_termination_reported_by_agents(&self, node: Option<&Name>) -> bool {
         if rules::loses_unattached_pods(self.now.rules) {
             // A Pod whose deletion no leader saw has usually had its CNI DEL, if the agents serve IPAM at all.
             node.is_none() && !self.tables().attachments().is_empty() && self.has_agent(None)
@@ -54,7 +54,7 @@ impl Ledger {
     }
 
     /// R19.2, R19.5
-    fn record_lost(&mut self, address: IpAddr, lost: &LostPod) {
+    fn record_lost_pod(&mut self, address: IpAddr, lost: &LostPod) {
         let mut pods = self.tables().lost().get(&address).map(|row| row.pods.clone()).unwrap_or_default();
         if pods.iter().any(|other| other.pod.uid == lost.pod.uid) {
             return;
@@ -75,21 +75,21 @@ impl Ledger {
     }
 
     /// The row of an address that is still retained, although no Pod can be running with it.
-    pub(super) fn kept_in_vain(&self, address: IpAddr) -> Option<CoolingRow> {
+    pub(super) fn find_unneeded_retention(&self, address: IpAddr) -> Option<CoolingRow> {
         self.tables().cooling().get(&address).filter(|row| row.until.is_none() && !self.may_be_in_use(address))
     }
 
     /// R19.8
-    pub(super) fn end_lost_pods(&mut self, address: IpAddr) {
+    pub(super) fn expire_lost_pods(&mut self, address: IpAddr) {
         self.now.cause = Cause::Deadline;
         self.remove::<LostRow>(&address);
-        self.tell_pods_ended(address);
+        self.record_pods_ended(address);
     }
 
     /// R19.10
-    pub(super) fn tell_pods_ended(&mut self, address: IpAddr) {
-        let kept = self.kept_in_vain(address);
-        let pool = self.spaces().pool_with(address).cloned();
+    pub(super) fn record_pods_ended(&mut self, address: IpAddr) {
+        let kept = self.find_unneeded_retention(address);
+        let pool = self.spaces().pool_containing(address).cloned();
         let cool_down = pool.as_ref().and_then(|pool| self.tables().pools().get(pool)).map(|row| &row.wanted);
         let (cool_down, strict) = cool_down.map_or((0, false), |wanted| (wanted.cool_down, wanted.strict));
         let since = self.now.time;
@@ -98,16 +98,16 @@ impl Ledger {
         if let Some(row) = kept {
             match until {
                 Some(_) => self.put(address, CoolingRow { since, until, strict, ..row }),
-                None => self.forget_cooling(address),
+                None => self.clear_cooling(address),
             }
         }
         if let Some(pool) = pool {
-            self.stamp_use(&pool, address, stamp);
+            self.stamp_pool_use(&pool, address, stamp);
         }
     }
 
     /// R12.15, R12.16
-    pub(super) fn fence(&mut self, fence: &Fence) -> Result<Outcome, Rejection> {
+    pub(super) fn fence_node(&mut self, fence: &Fence) -> Result<Outcome, Rejection> {
         let node = &fence.node;
         let Some(row) = self.tables().nodes().get(node).cloned() else { return Err(unknown("Node", node)) };
         if row.kubelet == Kubelet::Ready {

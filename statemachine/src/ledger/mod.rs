@@ -5,18 +5,18 @@
 //!
 //! - commands: `pools`, `reservations`, `release`, `grants`, `pods`, `lost`, `egresses`, `nodes`, `settings`, `sweep`,
 //!   `observe`, `adopt`, `agents`, `attachments`, `networks`, `sessions`, `witnesses`, `exclusions`, `withheld`,
-//!   `running`, `decline`;
+//!   `running`, `address_conflict`;
 //! - reconciliation: `work` applies what `plan` and `retention` decide, and `waiting` retries pending requests;
 //! - allocation: `tenants` filters the pools, `search` finds free addresses, `holding` allocates and releases them;
 //! - rows: `state` writes them, updates the `derived` indexes, and can roll both back;
 //! - queries: `preview`, `views`, `blocks`, `identities`, `check`.
 
+mod address_conflict;
 mod adopt;
 mod agents;
 mod attachments;
 mod blocks;
 mod check;
-mod decline;
 mod derived;
 mod egresses;
 mod exclusions;
@@ -32,7 +32,7 @@ mod plan;
 mod pods;
 mod pools;
 mod preview;
-mod refusals;
+mod rejections;
 mod release;
 mod reservations;
 mod retention;
@@ -85,27 +85,27 @@ pub const TIME_STEP_MAX: Millis = 60 * 60 * 1000;
 #[derive(Clone, Debug, Default)]
 pub struct Ledger {
     state: State,
-    now: Now,
+    now: EntryContext,
     changes: Vec<Change>,
     /// The notes on addresses that the current command allocated: R4.17.
-    noted: Vec<(OwnerKey, IpAddr, Note)>,
+    address_notes: Vec<(OwnerKey, IpAddr, Note)>,
     /// For each Node, the latest command of the entry that changed it, its session or its exclusions: R11.23.
     node_causes: BTreeMap<Name, Cause>,
     /// The latest entry may have left work to the next.
-    unfinished: bool,
-    left_alone: LeftAlone,
+    has_unfinished_work: bool,
+    deferred_work: DeferredWork,
 }
 
 /// Work that began before a preview. It is skipped, so that the preview shows only the effects of its own command.
 #[derive(Clone, Debug, Default)]
-struct LeftAlone {
+struct DeferredWork {
     reservations: BTreeSet<StatefulSetId>,
     pools: BTreeSet<PoolId>,
 }
 
 /// The entry being applied: its clock, the cause of its next changes, and its budget use.
 #[derive(Clone, Debug)]
-struct Now {
+struct EntryContext {
     revision: Revision,
     index: u64,
     time: Millis,
@@ -113,13 +113,13 @@ struct Now {
     rules: Rules,
     cause: Cause,
     /// R18.2
-    spent: u64,
+    budget_used: u64,
 }
 
-impl Default for Now {
-    fn default() -> Now {
+impl Default for EntryContext {
+    fn default() -> EntryContext {
         let Clock { revision, time, placements, rules } = Clock::default();
-        Now { revision, index: 0, time, placements, rules, cause: Cause::Deadline, spent: 0 }
+        EntryContext { revision, index: 0, time, placements, rules, cause: Cause::Deadline, budget_used: 0 }
     }
 }
 
@@ -155,40 +155,40 @@ impl Ledger {
     /// The ledger that has these rows. All that is derived from rows is recomputed.
     pub fn from_rows(rows: impl IntoIterator<Item = (Key, Row)>) -> Result<Ledger, BadRow> {
         let mut ledger = Ledger::new();
-        let restored = rows.into_iter().try_for_each(|(key, row)| ledger.state.restore(key, row));
+        let restored = rows.into_iter().try_for_each(|(key, row)| ledger.state.restore_row(key, row));
         restored.map_err(|key| BadRow { key, why: "its value is of another kind".to_owned() })?;
-        for pool in ledger.spaces().pools_with_strays() {
+        for pool in ledger.spaces().pools_with_retired_addresses() {
             let retired = ledger.tables().retired().get(pool);
             let in_retired =
                 |address: &IpAddr| retired.is_some_and(|row| row.ranges.iter().any(|r| r.contains(*address)));
-            if let Some(address) = ledger.spaces().strays(pool).find(|address| !in_retired(address)) {
+            if let Some(address) = ledger.spaces().retired_addresses(pool).find(|address| !in_retired(address)) {
                 return Err(BadRow { key: Key::Grant(address), why: format!("{pool} has no such address") });
             }
         }
-        ledger.begin(0, 0);
+        ledger.begin_entry(0, 0);
         // Only a trial shows whether a new scheduler has anything to move.
         let mut trial = ledger.scheduler().clone();
         let is_behind = !trial.place(1).is_empty() || !trial.recompute(1).is_empty();
-        ledger.unfinished = ledger.has_work() || is_behind;
+        ledger.has_unfinished_work = ledger.has_work() || is_behind;
         Ok(ledger)
     }
 
     /// Applies one entry: R1.1. That cannot fail: a refusal is the outcome of its command.
     pub fn apply(&mut self, entry: &Entry) -> Applied {
-        self.begin(entry.index, entry.proposed_at);
+        self.begin_entry(entry.index, entry.proposed_at);
         if entry.commands.is_empty() && rules::empty_entry_takes_any_time(self.now.rules) {
             self.now.time = self.now.time.max(entry.proposed_at);
         }
-        self.pass_deadlines();
+        self.process_due_deadlines();
         let mut outcomes = Vec::with_capacity(entry.commands.len());
         for command in &entry.commands {
-            outcomes.push(self.command(entry.term, command));
+            outcomes.push(self.apply_command(entry.term, command));
             self.state.commit();
         }
-        self.finish();
-        let (touched, fresh) = (self.state.take_touched(), self.state.take_fresh());
+        self.finish_entry();
+        let (touched, fresh) = (self.state.take_touched_keys(), self.state.take_created_keys());
         #[cfg(debug_assertions)]
-        self.assert_touched(&touched);
+        self.assert_touched_rows_valid(&touched);
         Applied { outcomes, changes: std::mem::take(&mut self.changes), touched, fresh }
     }
 
@@ -200,37 +200,37 @@ impl Ledger {
     /// When an entry should be applied even if nobody has a command: at the next deadline (R1.8). It is 0, which means
     /// at once, if the latest entry may have left work to the next.
     pub fn next_deadline(&self) -> Option<Millis> {
-        if self.unfinished {
+        if self.has_unfinished_work {
             return Some(0);
         }
         self.derived().deadlines.first().map(|(time, _)| time)
     }
 
     /// Begins an entry where the one before it ended: R1.6, R1.7.
-    fn begin(&mut self, index: u64, proposed_at: Millis) {
+    fn begin_entry(&mut self, index: u64, proposed_at: Millis) {
         let clock = self.tables().clock();
         let Clock { revision, time, placements, rules } = clock;
         let farthest = if clock == Clock::default() { Millis::MAX } else { time.saturating_add(TIME_STEP_MAX) };
         let time = time.max(proposed_at.min(farthest));
-        self.now = Now { revision, index, time, placements, rules, cause: Cause::Deadline, spent: 0 };
+        self.now = EntryContext { revision, index, time, placements, rules, cause: Cause::Deadline, budget_used: 0 };
         self.node_causes.clear();
     }
 
     /// Ends an entry: places egress IPs (R11.17, R11.30) and stores the clock (R15.11).
-    fn finish(&mut self) {
-        self.place_for_all();
-        let Now { revision, time, placements, rules, .. } = self.now;
+    fn finish_entry(&mut self) {
+        self.place_at_entry_end();
+        let EntryContext { revision, time, placements, rules, .. } = self.now;
         let clock = Clock { revision, time, placements, rules };
         if clock != self.tables().clock() {
             self.put((), clock);
         }
         self.state.commit();
         // The next entry finds out whether work is left. Doing so here would mean retrying every waiter.
-        self.unfinished = !self.has_budget() || self.scheduler().is_behind();
+        self.has_unfinished_work = !self.has_budget() || self.scheduler().is_behind();
     }
 
     /// R1.8, R1.9, R18.8
-    fn pass_deadlines(&mut self) {
+    fn process_due_deadlines(&mut self) {
         while self.has_budget() {
             let first = self.derived().deadlines.first().filter(|(time, _)| *time <= self.now.time);
             let Some((_, deadline)) = first else { break };
@@ -238,73 +238,73 @@ impl Ledger {
             match deadline {
                 Deadline::Retention(id, ordinal) => self.end_retention(&id, ordinal),
                 Deadline::CoolDown(address) => self.end_cool_down(address),
-                Deadline::LostPods(address) => self.end_lost_pods(address),
+                Deadline::LostPods(address) => self.expire_lost_pods(address),
                 Deadline::Attachments(node) => self.end_first_attachment(&node),
             }
-            self.consequences();
+            self.run_pending_work();
             self.state.commit();
         }
-        self.consequences();
+        self.run_pending_work();
         self.state.commit();
     }
 
     fn has_budget(&self) -> bool {
-        self.now.spent < self.budget()
+        self.now.budget_used < self.entry_budget()
     }
 
     fn budget_left(&self) -> u64 {
-        self.budget().saturating_sub(self.now.spent)
+        self.entry_budget().saturating_sub(self.now.budget_used)
     }
 
     /// R18.1
-    fn budget(&self) -> u64 {
+    fn entry_budget(&self) -> u64 {
         u64::from(self.tables().settings().entry_changes)
     }
 
     /// Applies one command and its side effects, or rolls it all back: R1.2, R1.5, R1.10, R18.4, R18.5.
-    fn command(&mut self, term: u64, command: &Command) -> Result<Outcome, Rejection> {
-        if needs_placing(&command.action) {
-            self.place_so_far();
+    fn apply_command(&mut self, term: u64, command: &Command) -> Result<Outcome, Rejection> {
+        if needs_placement_pass(&command.action) {
+            self.place_entry_changes();
         }
         if let Some(meant) = command.only_in_term.filter(|meant| *meant != term) {
             return Err(Rejection::StaleTerm { meant, term });
         }
         rules::gate(&command.action, self.now.rules)?;
-        let (mark, before, changes) = (self.state.mark(), self.now.clone(), self.changes.len());
-        self.noted.clear();
-        self.now.cause = cause(command);
-        let mut outcome = match self.act(&command.source, &command.action) {
+        let (mark, before, changes) = (self.state.savepoint(), self.now.clone(), self.changes.len());
+        self.address_notes.clear();
+        self.now.cause = command_cause(command);
+        let mut outcome = match self.dispatch_action(&command.source, &command.action) {
             Ok(outcome) => outcome,
             Err(rejection) => {
-                self.state.take_back(mark);
+                self.state.roll_back(mark);
                 self.now = before;
                 self.changes.truncate(changes);
                 return Err(rejection);
             }
         };
         if self.now.revision != before.revision {
-            self.consequences();
+            self.run_pending_work();
         }
-        self.describe(&command.action.plain(), changes, &mut outcome);
+        self.fill_outcome(&command.action.plain(), changes, &mut outcome);
         outcome.revision = self.now.revision;
         outcome.changed = self.now.revision != before.revision;
         Ok(outcome)
     }
 
     /// Handlers that do not take `source` are open to every source: R1.13.
-    fn act(&mut self, source: &Source, action: &Action) -> Result<Outcome, Rejection> {
-        self.allowed(action)?;
+    fn dispatch_action(&mut self, source: &Source, action: &Action) -> Result<Outcome, Rejection> {
+        self.check_action_allowed(action)?;
         match action {
-            Action::PutPool(put) => self.put_pool_excluding(source, put, &[]),
+            Action::PutPool(put) => self.put_pool_with_exclusions(source, put, &[]),
             Action::DeletePool(delete) => self.delete_pool(source, delete),
             Action::Reserve(reserve) => self.reserve(source, reserve),
             Action::ReleaseReservation(release) => self.release_reservation(source, release),
             Action::ReleaseRetained(release) => self.release_retained(release),
-            Action::Grant(grant) => self.grant_running(source, grant),
+            Action::Grant(grant) => self.grant_and_record_running(source, grant),
             Action::ReleaseGrant(release) => self.release_grant(source, release),
             Action::PutEgress(put) => self.put_egress(source, put, false),
             Action::DeleteEgress(delete) => self.delete_egress(source, delete),
-            Action::PutNode(put) => self.put_node_at(source, put, &[]),
+            Action::PutNode(put) => self.put_node_with_addresses(source, put, &[]),
             Action::DeleteNode(delete) => self.delete_node(source, delete),
             Action::Drain(drain) => self.drain(drain),
             Action::Undrain(undrain) => self.undrain(undrain),
@@ -313,11 +313,11 @@ impl Ledger {
             Action::Rebalance(rebalance) => self.rebalance(rebalance),
             Action::PutSettings(put) => self.put_settings(put),
             Action::Sweep(sweep) => self.sweep(source, sweep),
-            Action::Observe(observe) => self.observe(observe),
+            Action::Observe(observe) => self.apply_observation(observe),
             Action::Adopt(adopt) => self.adopt(source, adopt),
             Action::RaiseRules(raise) => self.raise_rules(raise),
-            Action::Fence(fence) => self.fence(fence),
-            Action::LosePod(lose) => self.lose_pod(lose),
+            Action::Fence(fence) => self.fence_node(fence),
+            Action::LosePod(lose) => self.handle_lost_pod(lose),
             Action::PutAgent(put) => self.put_agent(put),
             Action::DeleteAgent(delete) => self.delete_agent(delete),
             Action::Attach(attach) => self.attach(source, attach),
@@ -325,26 +325,26 @@ impl Ledger {
             Action::PutSessions(put) => self.put_sessions(put),
             Action::PutWitnesses(put) => self.put_witnesses(put),
             Action::PutExclusions(put) => self.put_exclusions(put),
-            Action::Extended(Extended::Pool { put, exclude }) => self.put_pool_excluding(source, put, exclude),
-            Action::Extended(Extended::Node { put, addresses }) => self.put_node_at(source, put, addresses),
+            Action::Extended(Extended::Pool { put, exclude }) => self.put_pool_with_exclusions(source, put, exclude),
+            Action::Extended(Extended::Node { put, addresses }) => self.put_node_with_addresses(source, put, addresses),
             Action::Extended(Extended::ZonalEgress(put)) => self.put_egress(source, put, true),
-            Action::Decline(decline) => self.decline(decline),
+            Action::Decline(decline) => self.handle_address_conflict(decline),
             #[cfg(feature = "next-rules")]
             Action::Remark(_) => Ok(Outcome::default()),
         }
     }
 
     /// Resumes unfinished work and retries waiters while there is budget: R18.9, R18.10, R18.11, R8.8.
-    fn consequences(&mut self) {
+    fn run_pending_work(&mut self) {
         while self.has_budget() {
-            let (derived, left_alone) = (self.derived(), &self.left_alone);
+            let (derived, left_alone) = (self.derived(), &self.deferred_work);
             let reservation = derived.pending.iter().find(|(_, id)| !left_alone.reservations.contains(id));
             let pool = derived.pool_works.iter().find(|(_, pool)| !left_alone.pools.contains(pool));
             if let Some((_, id)) = reservation.cloned() {
                 self.continue_work(&id);
             } else if let Some((_, pool)) = pool.cloned() {
                 self.continue_pool_work(&pool);
-            } else if self.adopting() || !self.wake_one() {
+            } else if self.is_adopting() || !self.retry_next_waiter() {
                 break;
             }
         }
@@ -353,8 +353,8 @@ impl Ledger {
     /// Makes one change, which takes the next revision: R1.3, R1.4, R15.1.
     fn emit(&mut self, event: Event) -> Stamp {
         self.now.revision += 1;
-        self.now.spent += 1;
-        let Now { revision, index, time, .. } = self.now;
+        self.now.budget_used += 1;
+        let EntryContext { revision, index, time, .. } = self.now;
         self.changes.push(Change { revision, index, at: time, cause: self.now.cause.clone(), event });
         Stamp { revision, index, at: time }
     }
@@ -375,11 +375,11 @@ impl Ledger {
         &self.derived().holders
     }
 
-    fn bound_by_uid(&self, uid: &str) -> Option<Ordinal> {
+    fn find_binding_by_uid(&self, uid: &str) -> Option<Ordinal> {
         self.derived().bindings.by_uid(self.tables(), uid)
     }
 
-    fn bound_by_name(&self, namespace: &str, name: &str) -> Option<Ordinal> {
+    fn find_binding_by_name(&self, namespace: &str, name: &str) -> Option<Ordinal> {
         self.derived().bindings.by_name(self.tables(), namespace, name)
     }
 
@@ -401,7 +401,7 @@ impl Ledger {
 }
 
 /// Whether a placement pass comes before a command, so that it sees all addresses where they belong: R11.18.
-fn needs_placing(action: &Action) -> bool {
+fn needs_placement_pass(action: &Action) -> bool {
     matches!(
         action,
         Action::Drain(_)
@@ -415,7 +415,11 @@ fn needs_placing(action: &Action) -> bool {
 }
 
 /// R15.4
-fn cause(command: &Command) -> Cause {
+fn command_cause(command: &Command) -> Cause {
     let Command { action, source, .. } = command;
-    Cause::Command { name: action.name().into(), object: action.object().into(), source: source.to_string().into() }
+    Cause::Command {
+        name: action.name().into(),
+        object: action.object_name().into(),
+        source: source.to_string().into(),
+    }
 }

@@ -35,7 +35,7 @@ impl Ledger {
     }
 
     /// The binding of a Pod that it names itself, or else its first: R24.3.
-    pub(super) fn binding_named(&self, pod: &PodOwner) -> Option<Ordinal> {
+    pub(super) fn preferred_binding(&self, pod: &PodOwner) -> Option<Ordinal> {
         let all = self.bindings_of(&pod.uid).into_iter().map(|(at, _)| at);
         all.min_by_key(|at| Some(at) != pod.ordinal.as_ref())
     }
@@ -50,7 +50,7 @@ impl Ledger {
     }
 
     /// The bindings whose addresses an interface may get: R24.4, R24.5.
-    pub(super) fn serving(&self, attach: &Attach) -> Vec<(Ordinal, BoundPod)> {
+    pub(super) fn bindings_for_interface(&self, attach: &Attach) -> Vec<(Ordinal, BoundPod)> {
         let mut all = self.bindings_of(&attach.pod.uid);
         if !rules::reserves_by_network(self.now.rules) {
             return all;
@@ -73,7 +73,7 @@ impl Ledger {
     }
 
     /// Whether these items are adopted although no adoption is in progress: R24.6.
-    pub(super) fn is_held_at_any_time(&self, items: &[AdoptItem]) -> bool {
+    pub(super) fn can_adopt_outside_adoption(&self, items: &[AdoptItem]) -> bool {
         let of_pod = |item: &AdoptItem| matches!(item, AdoptItem::Address { by: AdoptedBy::Owner(Owner::Pod(_)), .. });
         let is_standalone = self.tables().adoption().is_some_and(|row| row.mode == Mode::Standalone);
         rules::reserves_by_network(self.now.rules) && is_standalone && items.iter().all(of_pod)
@@ -89,7 +89,7 @@ impl Ledger {
     ) -> Result<(), Rejection> {
         let (id, ordinal) = (&at.0, at.1);
         let is_first = rules::reserves_by_network(self.now.rules) && !self.tables().ordinals().contains_key(at);
-        let held = if is_first { self.held_by_pod(&pod.namespace, &pod.name) } else { Vec::new() };
+        let held = if is_first { self.pod_grants(&pod.namespace, &pod.name) } else { Vec::new() };
         let mut has_taken = false;
         for family in Family::ALL {
             let candidates = held.iter().filter_map(|(address, row)| {
@@ -99,20 +99,20 @@ impl Ledger {
                     && (&by.uid, asked) == (&pod.uid, source)
                     && row.pool.kind == PoolKind::IpPool
                     && pools.contains(&row.pool.name)
-                    && self.is_live(&row.pool, *address)
+                    && self.is_in_effective_ranges(&row.pool, *address)
                     && spec.and_then(|spec| spec.fixed_for(ordinal, family)).is_none_or(|fixed| fixed == *address)
                     && (id.network().is_none() || by.interface.as_deref() != Some(DEFAULT_INTERFACE));
                 fits.then_some((by.interface != pod.interface, &by.interface, *address))
             });
             if let Some((.., address)) = candidates.min() {
-                self.supersede(id, ordinal, family);
-                self.transfer(address, Holder::Ordinal { id: id.clone(), ordinal, former: false });
+                self.supersede_current_address(id, ordinal, family);
+                self.transfer_address(address, Holder::Ordinal { id: id.clone(), ordinal, former: false });
                 has_taken = true;
             }
         }
-        self.bind(source, pod, id, ordinal, pools)?;
+        self.bind_pod(source, pod, id, ordinal, pools)?;
         if has_taken && self.tables().reservations().get(id).is_some_and(|row| row.spec.is_some()) {
-            self.begin_with_planning(id, None);
+            self.reconcile_reservation(id, None);
         }
         Ok(())
     }

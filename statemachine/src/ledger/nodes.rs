@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use super::Ledger;
-use super::refusals::{malformed, not_held, same_source, unknown};
+use super::rejections::{check_same_source, malformed, not_held_outcome, unknown};
 use crate::change::{Cause, Event, MoveReason};
 use crate::command::{CAPACITY_MAX, DeleteNode, Drain, Kubelet, Pin, PutNode, Rebalance, Undrain, Unpin};
 use crate::object::{ObjectId, Source};
@@ -27,19 +27,19 @@ pub(super) fn check_node_name(field: &str, name: &str) -> Result<(), Rejection> 
     Ok(())
 }
 
-fn clamped(capacity: Option<i64>) -> Option<u32> {
+fn clamp_capacity(capacity: Option<i64>) -> Option<u32> {
     capacity.and_then(|asked| u32::try_from(asked.clamp(0, CAPACITY_MAX)).ok())
 }
 
 /// Keeps the stamp and the drain of the old row, if there is one, and the fence until the kubelet is ready (R12.17).
-fn declared(source: &Source, put: &PutNode, old: Option<&NodeRow>, time: Millis) -> NodeRow {
+fn build_node_row(source: &Source, put: &PutNode, old: Option<&NodeRow>, time: Millis) -> NodeRow {
     let unchanged = old.filter(|row| row.kubelet == put.kubelet && row.uid == put.uid);
     NodeRow {
         source: source.clone(),
         uid: put.uid.clone(),
         labels: put.labels.clone(),
         ready: put.ready,
-        capacity: clamped(put.capacity),
+        capacity: clamp_capacity(put.capacity),
         drained: old.is_some_and(|row| row.drained),
         kubelet: put.kubelet,
         kubelet_since: unchanged.map_or(time, |row| row.kubelet_since),
@@ -62,15 +62,15 @@ impl Ledger {
         check_node_name("metadata.name", &put.name)?;
         let old = self.tables().nodes().get(&put.name).cloned();
         if let Some(row) = &old {
-            same_source("Node", &put.name, &row.source, source)?;
+            check_same_source("Node", &put.name, &row.source, source)?;
         }
         let mut outcome = Outcome::default();
-        if let (Some(asked), Some(used)) = (put.capacity, clamped(put.capacity))
+        if let (Some(asked), Some(used)) = (put.capacity, clamp_capacity(put.capacity))
             && asked != i64::from(used)
         {
             outcome.notes.push(Note::CapacityClamped { asked, used });
         }
-        let mut row = declared(source, put, old.as_ref(), self.now.time);
+        let mut row = build_node_row(source, put, old.as_ref(), self.now.time);
         if old.as_ref() != Some(&row) {
             row.stamp = self.emit(Event::Put(ObjectId::Node(put.name.clone())));
             self.node_causes.insert(put.name.clone(), self.now.cause.clone());
@@ -84,10 +84,10 @@ impl Ledger {
 
     /// R11.40, R21.24
     pub(super) fn delete_node(&mut self, source: &Source, delete: &DeleteNode) -> Result<Outcome, Rejection> {
-        let Some(row) = self.tables().nodes().get(&delete.name) else { return Ok(not_held(None, None)) };
-        same_source("Node", &delete.name, &row.source, source)?;
+        let Some(row) = self.tables().nodes().get(&delete.name) else { return Ok(not_held_outcome(None, None)) };
+        check_same_source("Node", &delete.name, &row.source, source)?;
         if row.uid != delete.uid {
-            return Ok(not_held(Some(row.uid.clone()), Some(row.stamp.revision)));
+            return Ok(not_held_outcome(Some(row.uid.clone()), Some(row.stamp.revision)));
         }
         self.emit(Event::Deleted(ObjectId::Node(delete.name.clone())));
         self.node_causes.insert(delete.name.clone(), self.now.cause.clone());
@@ -109,7 +109,7 @@ impl Ledger {
             return Ok(Outcome::default());
         }
         let carried = self.scheduler().addresses_on(&drain.node);
-        let left = self.drain_leaves(&drain.node, &row, &carried);
+        let left = self.count_unplaced_by_drain(&drain.node, &row, &carried);
         if left > 0 && !drain.force {
             let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
             return Err(Rejection::NoRoom {
@@ -119,34 +119,38 @@ impl Ledger {
             });
         }
         self.set_drained(&drain.node, row, true);
-        Ok(self.place_for_outcome())
+        Ok(self.place_and_report_moves())
     }
 
     /// How many addresses would have no Node if this one were drained: R12.7, R12.8.
-    fn drain_leaves(&mut self, node: &Name, row: &NodeRow, carried: &[IpAddr]) -> usize {
+    fn count_unplaced_by_drain(&mut self, node: &Name, row: &NodeRow, carried: &[IpAddr]) -> usize {
         let drained = |ledger: &mut Ledger| ledger.set_drained(node, row.clone(), true);
         if self.policy() == Policy::ConsistentHash {
-            return self.would_unplace(drained);
+            return self.count_unplaced_by_change(drained);
         }
         let are_left = |ledger: &Ledger, _| {
             carried.iter().filter(|address| !ledger.tables().placements().contains_key(address)).count()
         };
-        self.tried(drained, are_left)
+        self.simulate_and_count(drained, are_left)
     }
 
     /// How many addresses that have a Node would have none after this change, with everything placed.
-    pub(super) fn would_unplace(&mut self, change: impl FnOnce(&mut Ledger)) -> usize {
-        self.tried(change, Ledger::unplaced_since)
+    pub(super) fn count_unplaced_by_change(&mut self, change: impl FnOnce(&mut Ledger)) -> usize {
+        self.simulate_and_count(change, Ledger::count_unplaced_since)
     }
 
     /// Makes a change, places everything, calls `count`, and rolls it all back. `count` also gets the index of the
     /// first change made.
-    fn tried(&mut self, change: impl FnOnce(&mut Ledger), count: impl FnOnce(&Ledger, usize) -> usize) -> usize {
-        let (mark, now, changes) = (self.state.mark(), self.now.clone(), self.changes.len());
+    fn simulate_and_count(
+        &mut self,
+        change: impl FnOnce(&mut Ledger),
+        count: impl FnOnce(&Ledger, usize) -> usize,
+    ) -> usize {
+        let (mark, now, changes) = (self.state.savepoint(), self.now.clone(), self.changes.len());
         change(self);
         self.place_up_to(usize::MAX);
         let counted = count(self, changes);
-        self.state.take_back(mark);
+        self.state.roll_back(mark);
         self.now = now;
         self.changes.truncate(changes);
         counted
@@ -160,7 +164,7 @@ impl Ledger {
             return Ok(Outcome::default());
         }
         self.set_drained(&undrain.node, row, false);
-        Ok(self.place_for_outcome())
+        Ok(self.place_and_report_moves())
     }
 
     fn set_drained(&mut self, node: &Name, mut row: NodeRow, drained: bool) {
@@ -170,14 +174,14 @@ impl Ledger {
     }
 
     /// The placement pass right after a drain or its end, whose moves are the outcome's: R11.19, R15.16.
-    fn place_for_outcome(&mut self) -> Outcome {
-        let most = self.most_placements();
+    fn place_and_report_moves(&mut self) -> Outcome {
+        let most = self.max_placements_per_pass();
         let decisions = self.state.scheduler_mut().place(most);
-        Outcome { moves: self.realise(decisions, false, None), ..Outcome::default() }
+        Outcome { moves: self.record_decisions(decisions, false, None), ..Outcome::default() }
     }
 
     /// The address of an Egress that a command means: R12.4.
-    fn placed_address(&self, egress: &Name, address: Option<IpAddr>) -> Result<IpAddr, Rejection> {
+    fn resolve_egress_ip(&self, egress: &Name, address: Option<IpAddr>) -> Result<IpAddr, Rejection> {
         let row = self.tables().egresses().get(egress).ok_or_else(|| unknown("Egress", egress))?;
         let granted: Vec<IpAddr> = row.items.iter().filter_map(crate::row::EgressItemRow::granted).collect();
         match (address, granted.as_slice()) {
@@ -203,19 +207,19 @@ impl Ledger {
     /// R12.1 to R12.3
     pub(super) fn pin(&mut self, pin: &Pin) -> Result<Outcome, Rejection> {
         self.refuse_under_consistent_hash("Pin")?;
-        let address = self.placed_address(&pin.egress, pin.address)?;
+        let address = self.resolve_egress_ip(&pin.egress, pin.address)?;
         if !self.tables().nodes().contains_key(&pin.node) {
             return Err(unknown("Node", &pin.node));
         }
         let decided = self.state.scheduler_mut().pin(address, &pin.node);
         let decision = decided.map_err(|why| Rejection::Ineligible { node: pin.node.clone(), address, why })?;
         let before = self.now.revision;
-        let moves = self.realise(decision.into_iter().collect(), true, None);
+        let moves = self.record_decisions(decision.into_iter().collect(), true, None);
         if moves.is_empty() {
             self.set_pinned(address, true);
         }
         if self.now.revision != before {
-            self.place_now();
+            self.run_placement_pass();
         }
         Ok(Outcome { moves, ..Outcome::default() })
     }
@@ -223,17 +227,20 @@ impl Ledger {
     /// Puts an adopted address on the Node on which the API says it is: R16.31.
     pub(super) fn place_adopted(&mut self, egress: &Name, address: IpAddr, node: &Name) {
         let elsewhere = self.tables().placements().contains_key(&address);
-        if elsewhere || self.policy() == Policy::ConsistentHash || self.placed_address(egress, Some(address)).is_err() {
+        if elsewhere
+            || self.policy() == Policy::ConsistentHash
+            || self.resolve_egress_ip(egress, Some(address)).is_err()
+        {
             return;
         }
         if let Ok(Some(decision)) = self.state.scheduler_mut().pin(address, node) {
-            self.realise(vec![Decision { why: MoveReason::Homeless, ..decision }], false, None);
+            self.record_decisions(vec![Decision { why: MoveReason::Homeless, ..decision }], false, None);
         }
     }
 
     /// R12.5
     pub(super) fn unpin(&mut self, unpin: &Unpin) -> Result<Outcome, Rejection> {
-        let address = self.placed_address(&unpin.egress, unpin.address)?;
+        let address = self.resolve_egress_ip(&unpin.egress, unpin.address)?;
         self.set_pinned(address, false);
         Ok(Outcome::default())
     }
@@ -246,7 +253,7 @@ impl Ledger {
         }
         row.pinned = pinned;
         let stamp = self.emit(Event::Pinned { address, egress: row.egress.clone(), pinned });
-        self.placement_changed(&row.egress, stamp);
+        self.stamp_placement_change(&row.egress, stamp);
         self.put(address, row);
     }
 
@@ -262,7 +269,7 @@ impl Ledger {
             return Err(Rejection::PlacementsChanged { at, changed });
         }
         let (mut decisions, mut left) = (Vec::new(), rebalance.max_moves);
-        for address in self.zonal_addresses() {
+        for address in self.zonal_ips_newest_first() {
             if left > 0
                 && let Some(decision) = self.state.scheduler_mut().leave_taken_zone(address)
             {
@@ -271,16 +278,16 @@ impl Ledger {
             }
         }
         decisions.extend(self.state.scheduler_mut().rebalance(left));
-        let moves = self.realise(decisions, false, None);
+        let moves = self.record_decisions(decisions, false, None);
         if !moves.is_empty() {
-            self.place_now();
+            self.run_placement_pass();
         }
         Ok(Outcome { moves, ..Outcome::default() })
     }
 
     /// The placed addresses of zonal Egresses, the one that was placed last first. Of two in one zone, that is the one
     /// that an outage has displaced, and its Pods keep it when it returns.
-    fn zonal_addresses(&self) -> Vec<IpAddr> {
+    fn zonal_ips_newest_first(&self) -> Vec<IpAddr> {
         let tables = self.tables();
         let zonal = tables.placements().iter().filter(|(_, row)| tables.egress_spreads().contains_key(&row.egress));
         let by_age: BTreeSet<_> = zonal.map(|(address, row)| (row.stamp.revision, *address)).collect();
@@ -288,37 +295,37 @@ impl Ledger {
     }
 
     /// A placement pass that is part of the current command: R11.19, R11.22.
-    pub(super) fn place_now(&mut self) {
-        self.place_up_to(self.most_placements());
+    pub(super) fn run_placement_pass(&mut self) {
+        self.place_up_to(self.max_placements_per_pass());
     }
 
     fn place_up_to(&mut self, most: usize) {
         let mut decisions = self.state.scheduler_mut().place(most);
         decisions.extend(self.state.scheduler_mut().recompute(most));
-        self.realise(decisions, false, None);
+        self.record_decisions(decisions, false, None);
     }
 
     /// How many placements one pass ends, and makes, at most: R11.20.
-    fn most_placements(&self) -> usize {
-        usize::try_from(self.budget()).unwrap_or(usize::MAX)
+    fn max_placements_per_pass(&self) -> usize {
+        usize::try_from(self.entry_budget()).unwrap_or(usize::MAX)
     }
 
     /// A placement pass for all that the entry changed so far: R11.18, R11.23. Under `consistent-hash` it does nothing.
-    pub(super) fn place_so_far(&mut self) {
-        let most = self.most_placements();
+    pub(super) fn place_entry_changes(&mut self) {
+        let most = self.max_placements_per_pass();
         let decisions = self.state.scheduler_mut().place(most);
-        self.realise_for_all(decisions);
+        self.record_entry_decisions(decisions);
     }
 
     /// The placement pass at the end of the entry, or the recomputation under `consistent-hash`: R11.17, R11.30.
-    pub(super) fn place_for_all(&mut self) {
-        self.place_so_far();
-        let most = self.most_placements();
+    pub(super) fn place_at_entry_end(&mut self) {
+        self.place_entry_changes();
+        let most = self.max_placements_per_pass();
         let decisions = self.state.scheduler_mut().recompute(most);
-        self.realise_for_all(decisions);
+        self.record_entry_decisions(decisions);
     }
 
-    fn realise_for_all(&mut self, decisions: Vec<Decision>) {
+    fn record_entry_decisions(&mut self, decisions: Vec<Decision>) {
         if decisions.is_empty() {
             return;
         }
@@ -330,12 +337,12 @@ impl Ledger {
         });
         let causes = EntryCauses { granted: granted.collect(), last };
         let cause = self.now.cause.clone();
-        self.realise(decisions, false, Some(&causes));
+        self.record_decisions(decisions, false, Some(&causes));
         self.now.cause = cause;
     }
 
     /// How many addresses lost their Node and have none now. Only the entry's changes from this position on count.
-    fn unplaced_since(&self, change: usize) -> usize {
+    fn count_unplaced_since(&self, change: usize) -> usize {
         let unplaced = self.changes[change..].iter().filter_map(|change| match &change.event {
             Event::Unplaced { address, .. } => Some(*address),
             _ => None,
@@ -346,7 +353,7 @@ impl Ledger {
 
     /// Records the scheduler's decisions. With `causes`, each change's cause follows R11.23 and R11.42; otherwise it is
     /// the current command.
-    fn realise(&mut self, decisions: Vec<Decision>, pinned: bool, causes: Option<&EntryCauses>) -> Vec<Move> {
+    fn record_decisions(&mut self, decisions: Vec<Decision>, pinned: bool, causes: Option<&EntryCauses>) -> Vec<Move> {
         let mut moves = Vec::with_capacity(decisions.len());
         for Decision { ip: address, egress, from, to, why } in decisions {
             if let Some(causes) = causes {
@@ -362,7 +369,7 @@ impl Ledger {
                 let stamp = self.emit(placed);
                 let row = PlacementRow { egress: egress.clone(), node: node.clone(), pinned, stamp };
                 self.put(address, row);
-                self.placement_changed(&egress, stamp);
+                self.stamp_placement_change(&egress, stamp);
             } else {
                 self.unplace(address, why);
             }
@@ -375,10 +382,10 @@ impl Ledger {
     pub(super) fn unplace(&mut self, address: IpAddr, why: MoveReason) {
         let Some(row) = self.remove::<PlacementRow>(&address) else { return };
         let stamp = self.emit(Event::Unplaced { address, egress: row.egress.clone(), from: row.node, why });
-        self.placement_changed(&row.egress, stamp);
+        self.stamp_placement_change(&row.egress, stamp);
     }
 
-    fn placement_changed(&mut self, egress: &Name, stamp: Stamp) {
+    fn stamp_placement_change(&mut self, egress: &Name, stamp: Stamp) {
         self.now.placements = stamp.revision;
         self.stamp_egress(egress, stamp);
     }

@@ -14,7 +14,7 @@ use crate::{Family, Name};
 
 /// The maximum number of entries, and of gone addresses, in one `Observe`: about 100 KB. Further entries for the same
 /// ordinals come on top.
-const NAMED_MAX: usize = 1_000;
+const OBSERVE_ENTRIES_MAX: usize = 1_000;
 
 impl Ledger {
     /// Builds the `Observe` that brings the ledger up to date with this full list of an IPPool: R14.24. It is empty if
@@ -24,7 +24,7 @@ impl Ledger {
     /// are included.
     pub fn unobserved(&self, pool: &Name, list: &[Observed], rebound: &BTreeSet<(StatefulSetId, u32)>) -> Observe {
         let id = PoolId { kind: PoolKind::IpPool, name: pool.clone() };
-        let entries = by_address(list);
+        let entries = index_by_address(list);
         let held_by = |address| match self.tables().grants().get(&address).map(|grant| grant.holder) {
             Some(Holder::Ordinal { id, ordinal, .. }) => Some((id, ordinal)),
             _ => None,
@@ -34,11 +34,11 @@ impl Ledger {
             !rebound.is_empty() && concerned.into_iter().any(|ordinal| rebound.contains(&ordinal))
         };
         let differs = |entry: &&&Observed| {
-            let is_live = self.is_live(&id, entry.address);
-            is_live && (is_rebound(entry) || self.holder_by(&id, entry, &entries).is_some())
+            let is_live = self.is_in_effective_ranges(&id, entry.address);
+            is_live && (is_rebound(entry) || self.new_holder_for_observed(&id, entry, &entries).is_some())
         };
         let changed: BTreeSet<IpAddr> =
-            entries.values().filter(differs).take(NAMED_MAX).map(|entry| entry.address).collect();
+            entries.values().filter(differs).take(OBSERVE_ENTRIES_MAX).map(|entry| entry.address).collect();
         let ordinals: BTreeSet<_> = changed.iter().filter_map(|address| entries[address].ordinal.as_ref()).collect();
         let is_named = |entry: &&&Observed| {
             changed.contains(&entry.address) || entry.ordinal.as_ref().is_some_and(|it| ordinals.contains(it))
@@ -47,29 +47,29 @@ impl Ledger {
         Observe {
             pool: pool.clone(),
             entries: entries.values().filter(is_named).map(|entry| (*entry).clone()).collect(),
-            gone: gone.take(NAMED_MAX).collect(),
+            gone: gone.take(OBSERVE_ENTRIES_MAX).collect(),
         }
     }
 
-    pub(super) fn observe(&mut self, observe: &Observe) -> Result<Outcome, Rejection> {
+    pub(super) fn apply_observation(&mut self, observe: &Observe) -> Result<Outcome, Rejection> {
         let pool = PoolId { kind: PoolKind::IpPool, name: observe.pool.clone() };
-        if !self.tables().pools().contains_key(&pool) && self.spaces().strays_len(&pool) == 0 {
+        if !self.tables().pools().contains_key(&pool) && self.spaces().count_retired_addresses(&pool) == 0 {
             return Err(Rejection::Unknown { kind: "IPPool".into(), name: pool.name });
         }
-        let entries = by_address(&observe.entries);
+        let entries = index_by_address(&observe.entries);
         let live: Vec<&Observed> =
-            entries.values().copied().filter(|entry| self.is_live(&pool, entry.address)).collect();
+            entries.values().copied().filter(|entry| self.is_in_effective_ranges(&pool, entry.address)).collect();
         let mut concerned: BTreeSet<StatefulSetId> = BTreeSet::new();
         let begun = self.now.revision;
         let goes_on = |ledger: &Ledger| ledger.has_budget() || ledger.now.revision == begun;
         let mut left = false;
         for entry in live {
-            let Some(to) = self.holder_by(&pool, entry, &entries) else { continue };
+            let Some(to) = self.new_holder_for_observed(&pool, entry, &entries) else { continue };
             left = !goes_on(self);
             if left {
                 break;
             }
-            self.record(&pool, entry.address, to, &mut concerned);
+            self.record_observed_holder(&pool, entry.address, to, &mut concerned);
         }
         let gone: BTreeSet<IpAddr> = observe.gone.iter().copied().filter(|it| !entries.contains_key(it)).collect();
         for address in gone.into_iter().filter(|it| self.is_observed(&pool, *it)).collect::<Vec<_>>() {
@@ -77,11 +77,11 @@ impl Ledger {
             if left {
                 break;
             }
-            self.release(address);
+            self.release_address(address);
         }
         for id in concerned {
             if self.tables().reservations().get(&id).is_some_and(|row| row.spec.is_some()) {
-                self.begin_with_planning(&id, None);
+                self.reconcile_reservation(&id, None);
             }
         }
         let waiting = if left { vec![Waiting::Queued] } else { Vec::new() };
@@ -89,15 +89,20 @@ impl Ledger {
     }
 
     /// `None` if the current holder keeps the address.
-    fn holder_by(&self, pool: &PoolId, entry: &Observed, entries: &BTreeMap<IpAddr, &Observed>) -> Option<Holder> {
+    fn new_holder_for_observed(
+        &self,
+        pool: &PoolId,
+        entry: &Observed,
+        entries: &BTreeMap<IpAddr, &Observed>,
+    ) -> Option<Holder> {
         let held_by = self.tables().grants().get(&entry.address).map(|grant| grant.holder);
         match &held_by {
-            Some(holder) if agrees(entry, holder) => return None,
+            Some(holder) if entry_matches_holder(entry, holder) => return None,
             Some(Holder::Ordinal { id, ordinal, .. }) if self.has_pod(id, *ordinal) => return None,
             None | Some(Holder::Ordinal { .. } | Holder::Observed { .. }) => {}
             Some(_) => return None,
         }
-        let taken = self.takes(pool, entry, |address| entries.get(&address).copied());
+        let taken = self.should_ordinal_take_observed(pool, entry, |address| entries.get(&address).copied());
         let to = match entry.ordinal.as_ref().filter(|_| taken) {
             Some((id, ordinal)) => Holder::Ordinal { id: id.clone(), ordinal: *ordinal, former: false },
             None => Holder::Observed { owner: entry.owner.clone() },
@@ -106,9 +111,15 @@ impl Ledger {
     }
 
     /// Gives an address to another holder. The reservations that lose or take it are added to `concerned`.
-    fn record(&mut self, pool: &PoolId, address: IpAddr, to: Holder, concerned: &mut BTreeSet<StatefulSetId>) {
+    fn record_observed_holder(
+        &mut self,
+        pool: &PoolId,
+        address: IpAddr,
+        to: Holder,
+        concerned: &mut BTreeSet<StatefulSetId>,
+    ) {
         if let Holder::Ordinal { id, ordinal, .. } = &to {
-            self.supersede(id, *ordinal, Family::of(address));
+            self.supersede_current_address(id, *ordinal, Family::of(address));
             concerned.insert(id.clone());
         }
         let from = self.tables().grants().get(&address).map(|grant| grant.holder);
@@ -116,13 +127,18 @@ impl Ledger {
             concerned.insert(id.clone());
         }
         match from {
-            None => drop(self.grant(address, pool, to)),
-            Some(_) => self.transfer(address, to),
+            None => drop(self.grant_address(address, pool, to)),
+            Some(_) => self.transfer_address(address, to),
         }
     }
 
     /// Whether the address of an entry becomes that of the ordinal which the entry names: R14.21.
-    fn takes<'a>(&self, pool: &PoolId, entry: &Observed, entry_of: impl Fn(IpAddr) -> Option<&'a Observed>) -> bool {
+    fn should_ordinal_take_observed<'a>(
+        &self,
+        pool: &PoolId,
+        entry: &Observed,
+        entry_of: impl Fn(IpAddr) -> Option<&'a Observed>,
+    ) -> bool {
         let Some((id, ordinal)) = &entry.ordinal else { return false };
         let spec = self.tables().reservations().get(id).and_then(|row| row.spec.as_ref());
         let Some(spec) = spec.filter(|spec| spec.wanted().contains(ordinal) && spec.pools.contains(&pool.name)) else {
@@ -133,7 +149,7 @@ impl Ledger {
         if fixed.clone().next().is_some() && fixed.nth((ordinal - spec.start) as usize) != Some(&entry.address) {
             return false;
         }
-        let current = self.holders().of(id).and_then(|held| held.current(family).get(*ordinal));
+        let current = self.holders().reservation_holdings(id).and_then(|held| held.current(family).get(*ordinal));
         current.is_none_or(|current| {
             let of_pool = self.tables().grants().get(&current).is_some_and(|grant| grant.pool == *pool);
             of_pool && entry_of(current).is_none_or(|other| other.ordinal != entry.ordinal)
@@ -159,7 +175,7 @@ impl Ledger {
 }
 
 /// The entries of a list. If an address is named twice, the first entry counts: R14.15.
-fn by_address(list: &[Observed]) -> BTreeMap<IpAddr, &Observed> {
+fn index_by_address(list: &[Observed]) -> BTreeMap<IpAddr, &Observed> {
     let mut entries = BTreeMap::new();
     for entry in list {
         entries.entry(entry.address).or_insert(entry);
@@ -168,7 +184,7 @@ fn by_address(list: &[Observed]) -> BTreeMap<IpAddr, &Observed> {
 }
 
 /// Whether an entry names the ordinal that holds its address (R14.20), or the owner that is recorded already.
-fn agrees(entry: &Observed, holder: &Holder) -> bool {
+fn entry_matches_holder(entry: &Observed, holder: &Holder) -> bool {
     match (holder, &entry.ordinal) {
         (Holder::Ordinal { id, ordinal, .. }, Some((of, n))) => id == of && ordinal == n,
         (Holder::Observed { owner }, None) => *owner == entry.owner,

@@ -16,22 +16,22 @@ use crate::waiting::Waiting;
 impl Ledger {
     /// Fills in the grants, the pending reasons and the notes. `since` is the index of the command's first change in
     /// the entry.
-    pub(super) fn describe(&self, action: &Action, since: usize, outcome: &mut Outcome) {
-        self.describe_granted(action, since, outcome);
+    pub(super) fn fill_outcome(&self, action: &Action, since: usize, outcome: &mut Outcome) {
+        self.fill_granted(action, since, outcome);
         outcome.notes.extend(self.notes_on_addresses(action));
         match action {
             Action::PutPool(put) => {
                 let waiting = self.tables().pools().get(&put.pool).and_then(|row| row.waiting.as_ref());
                 outcome.waiting.extend(waiting.map(|(_, waiting)| waiting.clone()));
-                outcome.notes.extend(self.note_retired(&put.pool));
+                outcome.notes.extend(self.retired_pool_note(&put.pool));
             }
             Action::DeletePool(delete) if self.changes.len() > since => {
-                outcome.notes.extend(self.note_retired(&delete.pool));
+                outcome.notes.extend(self.retired_pool_note(&delete.pool));
             }
             Action::Reserve(Reserve { id, .. }) => outcome.waiting.extend(self.recorded_waiting(id)),
             Action::Grant(Grant { owner: Owner::Pod(pod @ PodOwner { ordinal: Some((id, _)), .. }), .. }) => {
-                if let Some((bound, ordinal)) = self.binding_named(pod) {
-                    outcome.granted = self.used(&bound, ordinal);
+                if let Some((bound, ordinal)) = self.preferred_binding(pod) {
+                    outcome.granted = self.grants_used_by_pod(&bound, ordinal);
                 }
                 outcome.waiting.extend(self.recorded_waiting(id));
             }
@@ -42,12 +42,12 @@ impl Ledger {
             }
             _ => {}
         }
-        let held = self.held_though_withheld(action).into_iter();
+        let held = self.list_held_withheld(action).into_iter();
         outcome.notes.extend(held.map(|(address, by, why)| Note::Withheld { address, by, why }));
     }
 
     /// R15.14
-    fn describe_granted(&self, action: &Action, since: usize, outcome: &mut Outcome) {
+    fn fill_granted(&self, action: &Action, since: usize, outcome: &mut Outcome) {
         let granted_to = |holder: &Holder| match (action, holder) {
             (Action::Reserve(reserve), Holder::Ordinal { id, ordinal, .. }) if *id == reserve.id => {
                 Some(Some(*ordinal))
@@ -61,7 +61,7 @@ impl Ledger {
                 && Family::of(*address) == family
                 && let Some(ordinal) = granted_to(holder)
             {
-                Granted::one(pool.clone(), *address, ordinal, change.revision).add_to(&mut outcome.granted);
+                Granted::single(pool.clone(), *address, ordinal, change.revision).append_to_runs(&mut outcome.granted);
             }
         }
     }
@@ -71,10 +71,11 @@ impl Ledger {
         let of_object = |owner: &OwnerKey| match (action, owner) {
             (Action::Reserve(reserve), OwnerKey::Reservation(id)) => *id == reserve.id,
             (Action::PutEgress(put), OwnerKey::Egress(name)) => *name == put.name,
-            (Action::Grant(grant), owner) => OwnerKey::of(&grant.owner.holder(&Source::Api)) == *owner,
+            (Action::Grant(grant), owner) => OwnerKey::from_holder(&grant.owner.holder(&Source::Api)) == *owner,
             _ => false,
         };
-        let mut noted: Vec<&(OwnerKey, IpAddr, Note)> = self.noted.iter().filter(|(of, ..)| of_object(of)).collect();
+        let mut noted: Vec<&(OwnerKey, IpAddr, Note)> =
+            self.address_notes.iter().filter(|(of, ..)| of_object(of)).collect();
         noted.sort_by_key(|(_, address, _)| *address);
         noted.into_iter().map(|(.., note)| note.clone()).collect()
     }

@@ -8,7 +8,7 @@ use super::Ledger;
 use super::derived::holders::{Holdings, OwnerKey};
 use super::derived::runs::{Block, Runs};
 use super::derived::waiters::Condition;
-use super::search::Ask;
+use super::search::AllocationRequest;
 use super::tenants::Tenant;
 use crate::Family;
 use crate::address::offset;
@@ -24,9 +24,9 @@ pub(super) struct Plan {
     /// Superseded addresses that become current again, by ordinal: R5.11. They supersede the current ones.
     pub(super) restored: Vec<(u32, IpAddr)>,
     /// New current addresses, by ordinal, which supersede the old ones. Limited to as many as the caller requested.
-    pub(super) given: Vec<(u32, PoolId, IpAddr)>,
+    pub(super) allocations: Vec<(u32, PoolId, IpAddr)>,
     /// The total number of new addresses needed.
-    pub(super) needs: usize,
+    pub(super) needed_count: usize,
     /// The pending reasons that remain afterwards.
     pub(super) waiting: Vec<Waiting>,
 }
@@ -44,7 +44,7 @@ pub struct Needed {
     pub fixed: Vec<IpAddr>,
 }
 
-fn fixed_of(spec: &ReserveSpec, family: Family) -> Vec<IpAddr> {
+fn fixed_addresses(spec: &ReserveSpec, family: Family) -> Vec<IpAddr> {
     spec.fixed.iter().copied().filter(|address| Family::of(*address) == family).collect()
 }
 
@@ -57,11 +57,11 @@ struct FamilyPlan<'a> {
     /// The current addresses by ordinal, after superseded ones are restored.
     current: Cow<'a, Runs>,
     /// The reservation's addresses of this family, if they are one block and all valid.
-    standing: Option<(PoolId, Block)>,
+    existing_block: Option<(PoolId, Block)>,
 }
 
 impl FamilyPlan<'_> {
-    fn fixed_for(&self, ordinal: u32) -> Option<IpAddr> {
+    fn fixed_address_for(&self, ordinal: u32) -> Option<IpAddr> {
         let index = usize::try_from(ordinal.checked_sub(self.spec.start)?).ok()?;
         self.fixed.get(index).copied()
     }
@@ -70,13 +70,13 @@ impl FamilyPlan<'_> {
 impl Ledger {
     /// Computes the allocations and the pending reasons: R5.15, R5.19, R5.27. Returns at least the first `most` new
     /// addresses.
-    pub(super) fn plan(&self, id: &StatefulSetId, spec: &ReserveSpec, most: usize) -> Plan {
+    pub(super) fn plan_reservation(&self, id: &StatefulSetId, spec: &ReserveSpec, most: usize) -> Plan {
         let mut plan = Plan::default();
         if spec.pools.is_empty() {
             return plan;
         }
         let empty = Holdings::default();
-        let holdings = self.holders().of(id).unwrap_or(&empty);
+        let holdings = self.holders().reservation_holdings(id).unwrap_or(&empty);
         let mut families = self.family_plans(holdings, spec, &mut plan);
         plan.restored.sort_by_key(|(ordinal, address)| (*ordinal, Family::of(*address)));
         let unknown: Vec<PoolId> =
@@ -85,45 +85,46 @@ impl Ledger {
             plan.waiting.push(Waiting::UnknownPool { pools: unknown });
             return plan;
         }
-        let (served, missing) = Self::served(spec, &families);
-        if self.adopting() {
-            let needs = families.iter().any(|family| !self.needs(family, &served).is_empty());
+        let (served, missing) = Self::allocatable_ordinals(spec, &families);
+        if self.is_adopting() {
+            let needs = families.iter().any(|family| !self.ordinals_needing_address(family, &served).is_empty());
             plan.waiting.extend(needs.then_some(Waiting::NotAdopted));
-            plan.waiting.extend(Self::fixed_without_pool(spec, &families));
+            plan.waiting.extend(Self::find_fixed_address_without_pool(spec, &families));
             plan.waiting.extend(missing);
             return plan;
         }
-        plan.given = self.give_back(id, &mut families, &served);
-        plan.needs = plan.given.len();
+        plan.allocations = self.reclaim_closed_addresses(id, &mut families, &served);
+        plan.needed_count = plan.allocations.len();
         for family in &families {
-            let needs = self.needs(family, &served);
-            match self.serve(id, family, &needs, most) {
+            let needs = self.ordinals_needing_address(family, &served);
+            match self.plan_allocations(id, family, &needs, most) {
                 Ok(given) => {
-                    plan.given.extend(given);
-                    plan.needs += needs.len();
+                    plan.allocations.extend(given);
+                    plan.needed_count += needs.len();
                 }
                 Err(waiting) => plan.waiting.extend(waiting),
             }
         }
         // By ordinal (R5.24), so that an entry that stops in between leaves at most one with one family alone.
-        plan.given.sort_by_key(|(ordinal, _, address)| (*ordinal, Family::of(*address)));
-        plan.waiting.extend(Self::fixed_without_pool(spec, &families));
+        plan.allocations.sort_by_key(|(ordinal, _, address)| (*ordinal, Family::of(*address)));
+        plan.waiting.extend(Self::find_fixed_address_without_pool(spec, &families));
         if !plan.waiting.is_empty() {
-            plan.given.clear();
-            plan.needs = 0;
+            plan.allocations.clear();
+            plan.needed_count = 0;
         }
         plan.waiting.extend(missing);
         plan
     }
 
     /// The addresses that the reservation lacks, available or not.
-    pub(super) fn needed(&self, id: &StatefulSetId, spec: &ReserveSpec) -> Vec<Needed> {
+    pub(super) fn list_needed_addresses(&self, id: &StatefulSetId, spec: &ReserveSpec) -> Vec<Needed> {
         let (empty, mut restored) = (Holdings::default(), Plan::default());
-        let families = self.family_plans(self.holders().of(id).unwrap_or(&empty), spec, &mut restored);
-        let (served, _) = Self::served(spec, &families);
+        let families =
+            self.family_plans(self.holders().reservation_holdings(id).unwrap_or(&empty), spec, &mut restored);
+        let (served, _) = Self::allocatable_ordinals(spec, &families);
         let need = |family: FamilyPlan<'_>| {
-            let ordinals = self.needs(&family, &served);
-            let fixed = ordinals.iter().filter_map(|ordinal| family.fixed_for(*ordinal)).collect();
+            let ordinals = self.ordinals_needing_address(&family, &served);
+            let fixed = ordinals.iter().filter_map(|ordinal| family.fixed_address_for(*ordinal)).collect();
             Needed { family: family.family, ordinals, pools: family.pools, fixed }
         };
         families.into_iter().map(need).filter(|needed| !needed.ordinals.is_empty()).collect()
@@ -139,16 +140,18 @@ impl Ledger {
             if pools.is_empty() {
                 continue;
             }
-            let fixed = fixed_of(spec, family);
-            let standing = if fixed.is_empty() { self.standing(holdings, family, &pools) } else { None };
+            let fixed = fixed_addresses(spec, family);
+            let existing = if fixed.is_empty() { self.find_existing_block(holdings, family, &pools) } else { None };
             let current = Cow::Borrowed(holdings.current(family));
-            let mut part = FamilyPlan { spec, family, pools, fixed, current, standing };
+            let mut part = FamilyPlan { spec, family, pools, fixed, current, existing_block: existing };
             for (ordinal, addresses) in holdings.former(family) {
-                let standing = part.current.get(*ordinal);
-                if standing.is_some_and(|address| self.is_right(&part, *ordinal, address)) {
+                let existing = part.current.get(*ordinal);
+                if existing.is_some_and(|address| self.is_valid_for_ordinal(&part, *ordinal, address)) {
                     continue;
                 }
-                if let Some(address) = addresses.iter().find(|address| self.is_right(&part, *ordinal, **address)) {
+                if let Some(address) =
+                    addresses.iter().find(|address| self.is_valid_for_ordinal(&part, *ordinal, **address))
+                {
                     plan.restored.push((*ordinal, *address));
                     part.current.to_mut().insert(*ordinal, *address);
                 }
@@ -159,25 +162,26 @@ impl Ledger {
     }
 
     /// Returns closed addresses to the ordinals that held and need them: R5.30. They count as held from then on.
-    fn give_back(
+    fn reclaim_closed_addresses(
         &self,
         id: &StatefulSetId,
         families: &mut [FamilyPlan<'_>],
         served: &std::ops::Range<u32>,
     ) -> Vec<(u32, PoolId, IpAddr)> {
         let mut given = Vec::new();
-        for address in self.holders().cooling_for(&OwnerKey::Reservation(id.clone())) {
+        for address in self.holders().cooling_addresses_of(&OwnerKey::Reservation(id.clone())) {
             let row = self.tables().cooling().get(&address).filter(CoolingRow::is_closed);
             let Some(Holder::Ordinal { ordinal, .. }) = &row.map(|row| row.former) else { continue };
             let Some(part) = families.iter_mut().find(|part| part.family == Family::of(address)) else { continue };
-            let standing = part.current.get(*ordinal);
-            let needs = served.contains(ordinal) && standing.is_none_or(|held| !self.is_right(part, *ordinal, held));
-            if let Some(pool) = self.spaces().pool_with(address).filter(|_| needs)
-                && self.is_right(part, *ordinal, address)
+            let existing = part.current.get(*ordinal);
+            let needs = served.contains(ordinal)
+                && existing.is_none_or(|held| !self.is_valid_for_ordinal(part, *ordinal, held));
+            if let Some(pool) = self.spaces().pool_containing(address).filter(|_| needs)
+                && self.is_valid_for_ordinal(part, *ordinal, address)
             {
                 given.push((*ordinal, pool.clone(), address));
                 part.current.to_mut().insert(*ordinal, address);
-                part.standing = None;
+                part.existing_block = None;
             }
         }
         given
@@ -186,27 +190,28 @@ impl Ledger {
     /// The pool of an address that is held or reclaimed.
     fn pool_of(&self, address: IpAddr) -> Option<PoolId> {
         let held = self.tables().grants().get(&address).map(|grant| grant.pool);
-        held.or_else(|| self.spaces().pool_with(address).cloned())
+        held.or_else(|| self.spaces().pool_containing(address).cloned())
     }
 
     /// The reservation's addresses of a family, if they are one block (R4.9) of one of these pools.
-    fn standing(&self, holdings: &Holdings, family: Family, pools: &[PoolId]) -> Option<(PoolId, Block)> {
-        let block = holdings.block(family).filter(|_| holdings.former(family).is_empty())?;
+    fn find_existing_block(&self, holdings: &Holdings, family: Family, pools: &[PoolId]) -> Option<(PoolId, Block)> {
+        let block = holdings.single_block(family).filter(|_| holdings.former(family).is_empty())?;
         let pool = &self.tables().grants().get(&block.first)?.pool;
-        let range = self.spaces().pool(pool)?.range_of(block.first)?;
+        let range = self.spaces().free_space(pool)?.range_of(block.first)?;
         (range.contains(block.last) && pools.contains(pool)).then(|| (pool.clone(), block))
     }
 
     /// R5.10
-    fn is_right(&self, part: &FamilyPlan<'_>, ordinal: u32, address: IpAddr) -> bool {
-        let stays =
-            self.pool_of(address).is_some_and(|pool| part.pools.contains(&pool) && self.is_live(&pool, address));
+    fn is_valid_for_ordinal(&self, part: &FamilyPlan<'_>, ordinal: u32, address: IpAddr) -> bool {
+        let stays = self
+            .pool_of(address)
+            .is_some_and(|pool| part.pools.contains(&pool) && self.is_in_effective_ranges(&pool, address));
         let bound_to = !part.fixed.is_empty() && part.spec.wanted().contains(&ordinal);
-        stays && (!bound_to || part.fixed_for(ordinal) == Some(address))
+        stays && (!bound_to || part.fixed_address_for(ordinal) == Some(address))
     }
 
     /// The wanted ordinals that can get addresses, and the pending reasons of the others: R5.16, R5.17.
-    fn served(spec: &ReserveSpec, families: &[FamilyPlan<'_>]) -> (std::ops::Range<u32>, Vec<Waiting>) {
+    fn allocatable_ordinals(spec: &ReserveSpec, families: &[FamilyPlan<'_>]) -> (std::ops::Range<u32>, Vec<Waiting>) {
         let wanted = spec.wanted();
         let mut end = wanted.end;
         let mut missing = Vec::new();
@@ -223,25 +228,26 @@ impl Ledger {
     }
 
     /// The ordinals among `served` that need an address of the family: R5.14.
-    fn needs(&self, part: &FamilyPlan<'_>, served: &std::ops::Range<u32>) -> Vec<u32> {
-        if let Some((_, block)) = &part.standing {
+    fn ordinals_needing_address(&self, part: &FamilyPlan<'_>, served: &std::ops::Range<u32>) -> Vec<u32> {
+        if let Some((_, block)) = &part.existing_block {
             let stands = block.first_ordinal..=block.last_ordinal;
             return served.clone().filter(|ordinal| !stands.contains(ordinal)).collect();
         }
-        let right =
-            |ordinal: &u32| part.current.get(*ordinal).is_some_and(|address| self.is_right(part, *ordinal, address));
+        let right = |ordinal: &u32| {
+            part.current.get(*ordinal).is_some_and(|address| self.is_valid_for_ordinal(part, *ordinal, address))
+        };
         served.clone().filter(|ordinal| !right(ordinal)).collect()
     }
 
     /// The first fixed address of a family of which no pool is named: R5.18.
-    fn fixed_without_pool(spec: &ReserveSpec, families: &[FamilyPlan<'_>]) -> Option<Waiting> {
+    fn find_fixed_address_without_pool(spec: &ReserveSpec, families: &[FamilyPlan<'_>]) -> Option<Waiting> {
         let has_pool = |address: &&IpAddr| families.iter().any(|part| part.family == Family::of(**address));
         let address = *spec.fixed.iter().find(|address| !has_pool(address))?;
         (spec.replicas > 0).then(|| Waiting::AddressOutside { address, pools: Vec::new() })
     }
 
     /// Finds an address for each of these ordinals, or all pending reasons: R5.21 to R5.23, R20.7, R20.8.
-    fn serve(
+    fn plan_allocations(
         &self,
         id: &StatefulSetId,
         part: &FamilyPlan<'_>,
@@ -253,45 +259,48 @@ impl Ledger {
         }
         let tenant = Tenant { namespace: &id.namespace, labels: &part.spec.namespace_labels };
         if !part.fixed.is_empty() {
-            return self.serve_fixed(id, part, tenant, needs);
+            return self.plan_fixed_allocations(id, part, tenant, needs);
         }
         let count = u32::try_from(needs.len()).unwrap_or(u32::MAX);
-        let (mut pools, barred) = self.open(&part.pools, tenant, count);
-        if let Some(given) = self.behind_standing(part, &pools, needs, most) {
+        let (mut pools, barred) = self.partition_pools_by_access(&part.pools, tenant, count);
+        if let Some(given) = self.extend_existing_block(part, &pools, needs, most) {
             return Ok(given);
         }
-        let right: BTreeMap<u32, IpAddr> =
-            part.current.starting_at(0).filter(|(ordinal, address)| self.is_right(part, *ordinal, *address)).collect();
-        if let Some(given) = self.behind_block(id, &pools, &right, needs) {
+        let right: BTreeMap<u32, IpAddr> = part
+            .current
+            .iter_from(0)
+            .filter(|(ordinal, address)| self.is_valid_for_ordinal(part, *ordinal, *address))
+            .collect();
+        if let Some(given) = self.extend_block_by_scan(id, &pools, &right, needs) {
             return Ok(given);
         }
         let named = pools.clone();
         if let Some((_, last)) = right.last_key_value()
-            && let Some(at) = pools.iter().position(|pool| self.is_live(pool, *last))
+            && let Some(at) = pools.iter().position(|pool| self.is_in_effective_ranges(pool, *last))
         {
             let pool = pools.remove(at);
             pools.insert(0, pool);
         }
-        let ask = Ask {
+        let request = AllocationRequest {
             owner: &OwnerKey::Reservation(id.clone()),
             pools: &pools,
             count,
             headroom: part.spec.headroom,
             contiguity: part.spec.contiguity,
         };
-        if let Some((pool, addresses)) = self.search(&ask) {
+        if let Some((pool, addresses)) = self.find_free_addresses(&request) {
             return Ok(needs
                 .iter()
                 .zip(addresses)
                 .map(|(ordinal, address)| (*ordinal, pool.clone(), address))
                 .collect());
         }
-        let no_room = (!named.is_empty()).then(|| self.no_room(part.family, &named, count));
+        let no_room = (!named.is_empty()).then(|| self.no_room_reason(part.family, &named, count));
         Err(no_room.into_iter().chain(barred.into_iter().map(Waiting::Barred)).collect())
     }
 
     /// R5.20, R20.9
-    fn serve_fixed(
+    fn plan_fixed_allocations(
         &self,
         id: &StatefulSetId,
         part: &FamilyPlan<'_>,
@@ -302,14 +311,14 @@ impl Ledger {
         let mut given = Vec::new();
         for ordinal in needs {
             // Each has one: ordinals beyond the list are not served.
-            let Some(address) = part.fixed_for(*ordinal) else { continue };
-            let Some(pool) = self.pool_giving(&part.pools, address) else {
+            let Some(address) = part.fixed_address_for(*ordinal) else { continue };
+            let Some(pool) = self.find_pool_containing(&part.pools, address) else {
                 return Err(vec![Waiting::AddressOutside { address, pools: part.pools.clone() }]);
             };
-            if let Some(by) = self.taken_by(address, &owner) {
+            if let Some(by) = self.blocking_holder(address, &owner) {
                 return Err(vec![Waiting::AddressHeld { address, by }]);
             }
-            if let Some(why) = self.withheld_by_name(address) {
+            if let Some(why) = self.why_request_is_withheld(address) {
                 return Err(vec![Waiting::AddressWithheld { address, why }]);
             }
             given.push((*ordinal, pool.clone(), address));
@@ -317,24 +326,24 @@ impl Ledger {
         let of =
             |pool: &PoolId| u32::try_from(given.iter().filter(|(_, of, _)| of == pool).count()).unwrap_or(u32::MAX);
         let asked = part.pools.iter().map(|pool| (pool, of(pool))).filter(|(_, count)| *count > 0);
-        let barred = asked.filter_map(|(pool, count)| self.barred(pool, tenant, count));
+        let barred = asked.filter_map(|(pool, count)| self.find_tenant_denial(pool, tenant, count));
         let barred: Vec<Waiting> = barred.map(Waiting::Barred).collect();
         if barred.is_empty() { Ok(given) } else { Err(barred) }
     }
 
     /// The first `most` addresses of `extend_block_by_scan`, without checking each one. `None` if this fast path does
     /// not apply.
-    fn behind_standing(
+    fn extend_existing_block(
         &self,
         part: &FamilyPlan<'_>,
         open: &[PoolId],
         needs: &[u32],
         most: usize,
     ) -> Option<Vec<(u32, PoolId, IpAddr)>> {
-        let (pool, block) = part.standing.as_ref().filter(|(pool, _)| open.contains(pool))?;
+        let (pool, block) = part.existing_block.as_ref().filter(|(pool, _)| open.contains(pool))?;
         let (first, last) = (*needs.first()?, *needs.last()?);
         let in_step = Some(first) == block.last_ordinal.checked_add(1) && (last - first) as usize + 1 == needs.len();
-        let space = self.spaces().pool(pool).filter(|_| in_step)?;
+        let space = self.spaces().free_space(pool).filter(|_| in_step)?;
         if !space.is_open_behind(block.last, needs.len() as u128) {
             return None;
         }
@@ -343,27 +352,27 @@ impl Ledger {
     }
 
     /// The addresses right after the block, one for each ordinal in `needs`, if its pool is in `open`: R5.21.
-    fn behind_block(
+    fn extend_block_by_scan(
         &self,
         id: &StatefulSetId,
         open: &[PoolId],
         right: &BTreeMap<u32, IpAddr>,
         needs: &[u32],
     ) -> Option<Vec<(u32, PoolId, IpAddr)>> {
-        let (first, last_ordinal, last) = block(right)?;
+        let (first, last_ordinal, last) = as_contiguous_block(right)?;
         let in_step = needs.iter().zip(1u32..).all(|(ordinal, n)| Some(*ordinal) == last_ordinal.checked_add(n));
         if !in_step {
             return None;
         }
         let pool = self.pool_of(first)?;
-        let space = self.spaces().pool(&pool).filter(|_| open.contains(&pool))?;
+        let space = self.spaces().free_space(&pool).filter(|_| open.contains(&pool))?;
         let range = space.range_of(first).filter(|range| range.contains(last))?;
         let mut given = Vec::new();
         for (ordinal, n) in needs.iter().zip(1u128..) {
             let address = offset(last, n).filter(|address| range.contains(*address))?;
             let open = space.is_free(address)
                 && !space.is_leaving(address)
-                && (!space.is_cooling(address) || self.cooled_for(id, address))
+                && (!space.is_cooling(address) || self.is_cooling_for_reservation(id, address))
                 && space.headroom_owner(address).is_none_or(|of| of == id);
             if !open {
                 return None;
@@ -374,36 +383,38 @@ impl Ledger {
     }
 
     /// Whether the reservation is the previous holder of a cooling address: R4.4.
-    fn cooled_for(&self, id: &StatefulSetId, address: IpAddr) -> bool {
+    fn is_cooling_for_reservation(&self, id: &StatefulSetId, address: IpAddr) -> bool {
         let former = self.tables().cooling().get(&address).map(|row| row.former);
         matches!(former, Some(Holder::Ordinal { id: other, .. }) if other == *id)
     }
 
     /// The preconditions of a pending reservation: R8.3. The number of free addresses is enough to decide them, because
     /// the last pass of a search takes any free address (R4.12).
-    pub(super) fn conditions_of_reservation(&self, id: &StatefulSetId) -> Vec<Condition> {
+    pub(super) fn reservation_conditions(&self, id: &StatefulSetId) -> Vec<Condition> {
         let row = self.tables().reservations().get(id);
         let Some((spec, (_, recorded))) = row.and_then(|row| row.spec.as_ref().zip(row.waiting.as_ref())) else {
             return vec![Condition::Never];
         };
         let (empty, mut restored) = (Holdings::default(), Plan::default());
-        let mut families = self.family_plans(self.holders().of(id).unwrap_or(&empty), spec, &mut restored);
+        let mut families =
+            self.family_plans(self.holders().reservation_holdings(id).unwrap_or(&empty), spec, &mut restored);
         let unknown =
             spec.pools.is_empty() || spec.named_pools().iter().any(|pool| !self.tables().pools().contains_key(pool));
-        if unknown || Self::fixed_without_pool(spec, &families).is_some() {
+        if unknown || Self::find_fixed_address_without_pool(spec, &families).is_some() {
             return vec![Condition::Never];
         }
-        let (served, _) = Self::served(spec, &families);
+        let (served, _) = Self::allocatable_ordinals(spec, &families);
         let mut conditions = Vec::new();
-        let mut needs_anything = !self.give_back(id, &mut families, &served).is_empty();
+        let mut needs_anything = !self.reclaim_closed_addresses(id, &mut families, &served).is_empty();
         for part in &families {
-            let needs = self.needs(part, &served);
+            let needs = self.ordinals_needing_address(part, &served);
             needs_anything |= !needs.is_empty();
             if !part.fixed.is_empty() {
-                let fixed = needs.iter().filter_map(|ordinal| part.fixed_for(*ordinal));
-                conditions.extend(self.conditions_of_fixed(id, part, &fixed.collect::<Vec<_>>()));
+                let fixed = needs.iter().filter_map(|ordinal| part.fixed_address_for(*ordinal));
+                conditions.extend(self.fixed_address_conditions(id, part, &fixed.collect::<Vec<_>>()));
             } else if !needs.is_empty() {
-                let selected = part.pools.iter().filter(|pool| self.selects(pool, &spec.namespace_labels));
+                let selected =
+                    part.pools.iter().filter(|pool| self.pool_selects_namespace(pool, &spec.namespace_labels));
                 conditions.push(Condition::Room {
                     pools: selected.cloned().collect(),
                     count: needs.len() as u128,
@@ -420,14 +431,14 @@ impl Ledger {
     }
 
     /// The preconditions for the fixed addresses of one family: each is free, and within the Namespace's quota.
-    fn conditions_of_fixed(&self, id: &StatefulSetId, part: &FamilyPlan<'_>, fixed: &[IpAddr]) -> Vec<Condition> {
+    fn fixed_address_conditions(&self, id: &StatefulSetId, part: &FamilyPlan<'_>, fixed: &[IpAddr]) -> Vec<Condition> {
         let mut counts: BTreeMap<&PoolId, u128> = BTreeMap::new();
-        for pool in fixed.iter().filter_map(|address| self.pool_giving(&part.pools, *address)) {
+        for pool in fixed.iter().filter_map(|address| self.find_pool_containing(&part.pools, *address)) {
             *counts.entry(pool).or_default() += 1;
         }
         let share = |(pool, count): (&PoolId, u128)| {
             let (pool, namespace) = (pool.clone(), id.namespace.clone());
-            let is_selected = self.selects(&pool, &part.spec.namespace_labels);
+            let is_selected = self.pool_selects_namespace(&pool, &part.spec.namespace_labels);
             if is_selected { Condition::Share { pool, namespace, count } } else { Condition::Never }
         };
         let address = |address: &IpAddr| Condition::Address { pools: part.pools.clone(), address: *address };
@@ -441,7 +452,7 @@ impl Ledger {
         match (&row.spec, &row.waiting) {
             (_, None) => Vec::new(),
             (Some(spec), Some((_, recorded))) if !recorded.contains(&Waiting::Queued) => {
-                let now = self.plan(id, spec, 0).waiting;
+                let now = self.plan_reservation(id, spec, 0).waiting;
                 if now.is_empty() { recorded.clone() } else { now }
             }
             (_, Some((_, recorded))) => recorded.clone(),
@@ -451,7 +462,7 @@ impl Ledger {
 
 /// The first address, the last ordinal, and the last address, if these are consecutive addresses of consecutive
 /// ordinals.
-fn block(current: &BTreeMap<u32, IpAddr>) -> Option<(IpAddr, u32, IpAddr)> {
+fn as_contiguous_block(current: &BTreeMap<u32, IpAddr>) -> Option<(IpAddr, u32, IpAddr)> {
     let (&first_ordinal, &first) = current.first_key_value()?;
     let (&last_ordinal, &last) = current.last_key_value()?;
     let in_step =

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::ops::Bound;
 
 use super::Ledger;
-use super::refusals::{malformed, not_held, same_source};
+use super::rejections::{check_same_source, malformed, not_held_outcome};
 use crate::change::Event;
 use crate::command::{DeletePool, PutPool};
 use crate::holder::Holder;
@@ -17,7 +17,7 @@ use crate::waiting::Waiting;
 use crate::{Range, Revision, pool_spec};
 
 /// Waiting pools that can take effect together, each with the revision of its first wait and its desired ranges.
-pub(super) type Together = Vec<(Revision, PoolId, Vec<Range>)>;
+pub(super) type ReadyPools = Vec<(Revision, PoolId, Vec<Range>)>;
 
 impl Ledger {
     /// R2.16, R3.1 to R3.9, R3.32
@@ -27,17 +27,17 @@ impl Ledger {
             return Err(malformed("metadata.name", &put.pool.name, "1 to 253 bytes"));
         }
         if let Some(old) = self.tables().pools().get(&put.pool).cloned() {
-            same_source(put.pool.kind.name(), &put.pool.name, &old.source, source)?;
+            check_same_source(put.pool.kind.name(), &put.pool.name, &old.source, source)?;
             if old.wanted.uid != put.uid {
                 self.replace_pool(source, put, &old, &ranges);
             } else if old.wanted != *put {
-                immutable(&old.wanted, put)?;
+                check_immutable_fields(&old.wanted, put)?;
                 self.record_pool(source, put, old.ranges, old.waiting);
-                self.bring_into_force_or_wait(&put.pool, ranges);
+                self.activate_ranges_or_wait(&put.pool, ranges);
             }
         } else {
             self.record_pool(source, put, Vec::new(), None);
-            self.bring_into_force_or_wait(&put.pool, ranges);
+            self.activate_ranges_or_wait(&put.pool, ranges);
         }
         Ok(Outcome::default())
     }
@@ -57,21 +57,21 @@ impl Ledger {
     }
 
     /// Activates the wanted ranges, or records what they wait for: R3.3.
-    fn bring_into_force_or_wait(&mut self, pool: &PoolId, ranges: Vec<Range>) {
-        match self.obstacle(pool, &ranges) {
-            Some(obstacle) => self.set_pool_waiting(pool, Some(obstacle)),
-            None => self.bring_into_force(&[(pool.clone(), ranges)]),
+    fn activate_ranges_or_wait(&mut self, pool: &PoolId, ranges: Vec<Range>) {
+        match self.find_range_blocker(pool, &ranges) {
+            Some(blocker) => self.set_pool_waiting(pool, Some(blocker)),
+            None => self.activate_ranges(&[(pool.clone(), ranges)]),
         }
     }
 
     /// Activates the wanted ranges of these pools together. Each pool gives up addresses before any pool gets new ones,
     /// so that pools can swap their ranges: R3.13, R3.14, R3.20 to R3.22.
-    pub(super) fn bring_into_force(&mut self, pools: &[(PoolId, Vec<Range>)]) {
+    pub(super) fn activate_ranges(&mut self, pools: &[(PoolId, Vec<Range>)]) {
         if let [_, _, ..] = pools {
             let mut left = false;
             for (pool, ranges) in pools {
                 let Some(row) = self.tables().pools().get(pool) else { continue };
-                let kept = common(&row.ranges, ranges);
+                let kept = intersect_ranges(&row.ranges, ranges);
                 let cool_down = row.wanted.cool_down;
                 left |= self.set_ranges(pool, &kept, cool_down);
             }
@@ -95,36 +95,37 @@ impl Ledger {
         let gone: Vec<Range> = row.ranges.iter().flat_map(|range| range.without_all(ranges)).collect();
         let left = self.is_any_held(pool, &gone);
         self.put(pool.clone(), PoolRow { ranges: ranges.to_vec(), ..row.clone() });
-        self.retire(pool, if left { &gone } else { &[] }, ranges, cool_down);
-        self.forget_stray_cooling(&row.ranges);
+        self.update_retired_ranges(pool, if left { &gone } else { &[] }, ranges, cool_down);
+        self.clear_cooling_outside_pools(&row.ranges);
         if left {
             self.begin_pool_work(pool);
         }
         left
     }
 
-    fn obstacle(&self, pool: &PoolId, ranges: &[Range]) -> Option<Waiting> {
-        self.overlap(pool, ranges).or_else(|| self.still_held(pool, ranges))
+    fn find_range_blocker(&self, pool: &PoolId, ranges: &[Range]) -> Option<Waiting> {
+        self.find_pool_overlap(pool, ranges).or_else(|| self.find_held_range_blocker(pool, ranges))
     }
 
     /// The first range that overlaps with another pool: R3.4, R3.5. O(ranges x log of all ranges).
-    fn overlap(&self, pool: &PoolId, ranges: &[Range]) -> Option<Waiting> {
+    fn find_pool_overlap(&self, pool: &PoolId, ranges: &[Range]) -> Option<Waiting> {
         let spaces = self.spaces();
         ranges.iter().find_map(|range| {
-            let (with, theirs) = if let Some(with) = spaces.pools_in(*range).filter(|other| *other != pool).min() {
-                (with, &self.tables().pools().get(with)?.ranges)
-            } else {
-                let with = spaces.retired_in(*range).filter(|other| *other != pool).min()?;
-                (with, &self.tables().retired().get(with)?.ranges)
-            };
+            let (with, theirs) =
+                if let Some(with) = spaces.pools_overlapping(*range).filter(|other| *other != pool).min() {
+                    (with, &self.tables().pools().get(with)?.ranges)
+                } else {
+                    let with = spaces.retired_pools_overlapping(*range).filter(|other| *other != pool).min()?;
+                    (with, &self.tables().retired().get(with)?.ranges)
+                };
             let common = theirs.iter().find_map(|other| range.intersection(*other))?;
             Some(Waiting::PoolOverlap { range: common, with: with.clone() })
         })
     }
 
     /// The held addresses that block the change to these ranges: R3.6, R3.7.
-    fn still_held(&self, pool: &PoolId, ranges: &[Range]) -> Option<Waiting> {
-        let kept: BTreeSet<IpAddr> = self.kept_outside(pool, ranges).collect();
+    fn find_held_range_blocker(&self, pool: &PoolId, ranges: &[Range]) -> Option<Waiting> {
+        let kept: BTreeSet<IpAddr> = self.held_addresses_outside(pool, ranges).collect();
         let address = *kept.first()?;
         let by = self.tables().grants().get(&address)?.holder;
         Some(Waiting::RangeStillHeld { address, by, held: kept.len() as u64 })
@@ -132,26 +133,32 @@ impl Ledger {
 
     /// Like `find_held_range_blocker`, for queries of a waiting pool. It is cheaper, because an IPPool has the count
     /// already.
-    fn still_held_now(&self, pool: &PoolId, ranges: &[Range]) -> Option<Waiting> {
+    fn describe_held_range_blocker(&self, pool: &PoolId, ranges: &[Range]) -> Option<Waiting> {
         if pool.kind == PoolKind::ExternalIpPool {
-            return self.still_held(pool, ranges);
+            return self.find_held_range_blocker(pool, ranges);
         }
-        let address = self.kept_outside(pool, ranges).next()?;
+        let address = self.held_addresses_outside(pool, ranges).next()?;
         let by = self.tables().grants().get(&address)?.holder;
-        let held = self.spaces().pool(pool)?.held_leaving();
+        let held = self.spaces().free_space(pool)?.held_leaving();
         Some(Waiting::RangeStillHeld { address, by, held: u64::try_from(held).unwrap_or(u64::MAX) })
     }
 
     /// Held addresses that lie in the ranges in effect of a pool and not in these. Those that the ledger chose for
     /// Egresses are left out.
-    fn kept_outside<'a>(&'a self, pool: &'a PoolId, ranges: &'a [Range]) -> impl Iterator<Item = IpAddr> + 'a {
+    fn held_addresses_outside<'a>(
+        &'a self,
+        pool: &'a PoolId,
+        ranges: &'a [Range],
+    ) -> impl Iterator<Item = IpAddr> + 'a {
         let in_force = self.tables().pools().get(pool).map(|row| row.ranges.as_slice()).unwrap_or_default();
         let dropped = in_force.iter().flat_map(|range| range.without_all(ranges));
         let held = dropped.flat_map(|range| self.tables().grants().range(range.first()..=range.last()));
-        held.filter(|(_, grant)| grant.pool == *pool).map(|(address, _)| address).filter(|a| !self.is_chosen(*a))
+        held.filter(|(_, grant)| grant.pool == *pool)
+            .map(|(address, _)| address)
+            .filter(|a| !self.is_auto_allocated_egress_ip(*a))
     }
 
-    fn is_chosen(&self, address: IpAddr) -> bool {
+    fn is_auto_allocated_egress_ip(&self, address: IpAddr) -> bool {
         let Some(Holder::Egress { name }) = self.tables().grants().get(&address).map(|grant| grant.holder) else {
             return false;
         };
@@ -161,12 +168,12 @@ impl Ledger {
 
     /// The waiting pools that can take effect together: R3.11, R3.12. For each of the others, the address that blocks
     /// it, if any.
-    pub(super) fn judge_pools(&self) -> (Together, Vec<(Revision, Option<IpAddr>)>) {
+    pub(super) fn evaluate_waiting_pools(&self) -> (ReadyPools, Vec<(Revision, Option<IpAddr>)>) {
         let wanted = |(since, pool): (Revision, &PoolId)| {
             let row = self.tables().pools().get(pool)?;
             Some((since, pool.clone(), pool_spec::usable_in(self.mode(), &row.wanted).ok()?))
         };
-        let mut together: Together = self.waiters().pools().filter_map(wanted).collect();
+        let mut together: ReadyPools = self.waiters().pools().filter_map(wanted).collect();
         let mut kept_by = Vec::new();
         let mut before = usize::MAX;
         while together.len() < before {
@@ -174,12 +181,12 @@ impl Ledger {
             let mut members: BTreeSet<PoolId> = together.iter().map(|(_, pool, _)| pool.clone()).collect();
             let mut claimed = BTreeMap::new();
             together.retain(|(since, pool, ranges)| {
-                let kept = self.kept_outside(pool, ranges).next();
+                let kept = self.held_addresses_outside(pool, ranges).next();
                 let others = |other: &PoolId| other != pool && !members.contains(other);
                 let taken = ranges.iter().any(|range| {
-                    self.spaces().pools_in(*range).any(others)
-                        || self.spaces().retired_in(*range).any(|other| other != pool)
-                        || is_claimed(&claimed, *range)
+                    self.spaces().pools_overlapping(*range).any(others)
+                        || self.spaces().retired_pools_overlapping(*range).any(|other| other != pool)
+                        || overlaps_claimed(&claimed, *range)
                 });
                 let stays = kept.is_none() && !taken;
                 if stays {
@@ -194,7 +201,8 @@ impl Ledger {
         if together.is_empty() {
             // A pool may have been dropped because of a candidate before it that was dropped later.
             let wanted = self.waiters().pools().filter_map(wanted);
-            let alone = |(_, pool, ranges): &(Revision, PoolId, Vec<Range>)| self.obstacle(pool, ranges).is_none();
+            let alone =
+                |(_, pool, ranges): &(Revision, PoolId, Vec<Range>)| self.find_range_blocker(pool, ranges).is_none();
             together.extend(wanted.into_iter().find(alone));
         }
         (together, kept_by)
@@ -205,15 +213,15 @@ impl Ledger {
         let row = self.tables().pools().get(pool)?;
         let (_, recorded) = row.waiting.as_ref()?;
         let ranges = pool_spec::usable_in(self.mode(), &row.wanted).ok()?;
-        let obstacle = self.overlap(pool, &ranges).or_else(|| self.still_held_now(pool, &ranges));
-        Some(obstacle.unwrap_or_else(|| recorded.clone()))
+        let blocker = self.find_pool_overlap(pool, &ranges).or_else(|| self.describe_held_range_blocker(pool, &ranges));
+        Some(blocker.unwrap_or_else(|| recorded.clone()))
     }
 
     /// Records or clears the pending reason of a pool: R3.8, R3.9.
-    fn set_pool_waiting(&mut self, pool: &PoolId, obstacle: Option<Waiting>) {
+    fn set_pool_waiting(&mut self, pool: &PoolId, blocker: Option<Waiting>) {
         let Some(mut row) = self.tables().pools().get(pool).cloned() else { return };
         let object = ObjectId::Pool(pool.clone());
-        match (&row.waiting, obstacle) {
+        match (&row.waiting, blocker) {
             (None, None) => return,
             (Some((_, old)), Some(new)) if *old == new => return,
             (Some(_), None) => {
@@ -233,26 +241,26 @@ impl Ledger {
 
     /// R3.25 to R3.29, R3.31
     pub(super) fn delete_pool(&mut self, source: &Source, delete: &DeletePool) -> Result<Outcome, Rejection> {
-        let Some(row) = self.tables().pools().get(&delete.pool) else { return Ok(not_held(None, None)) };
-        same_source(delete.pool.kind.name(), &delete.pool.name, &row.source, source)?;
+        let Some(row) = self.tables().pools().get(&delete.pool) else { return Ok(not_held_outcome(None, None)) };
+        check_same_source(delete.pool.kind.name(), &delete.pool.name, &row.source, source)?;
         if row.wanted.uid != delete.uid {
-            return Ok(not_held(Some(row.wanted.uid.clone()), Some(row.stamp.revision)));
+            return Ok(not_held_outcome(Some(row.wanted.uid.clone()), Some(row.stamp.revision)));
         }
         self.emit(Event::Deleted(ObjectId::Pool(delete.pool.clone())));
         if let Some(row) = self.remove::<PoolRow>(&delete.pool) {
             self.remove::<PoolUse>(&delete.pool);
             self.remove::<PoolExclusions>(&delete.pool);
             let held = self.is_any_held(&delete.pool, &row.ranges);
-            self.retire(&delete.pool, if held { &row.ranges } else { &[] }, &[], row.wanted.cool_down);
-            self.forget_stray_cooling(&row.ranges);
+            self.update_retired_ranges(&delete.pool, if held { &row.ranges } else { &[] }, &[], row.wanted.cool_down);
+            self.clear_cooling_outside_pools(&row.ranges);
         }
         self.begin_pool_work(&delete.pool);
         Ok(Outcome::default())
     }
 
     /// How many addresses a retired pool of this name still holds, if there is one: R15.18.
-    pub(super) fn note_retired(&self, pool: &PoolId) -> Option<Note> {
-        let held = self.spaces().strays_len(pool);
+    pub(super) fn retired_pool_note(&self, pool: &PoolId) -> Option<Note> {
+        let held = self.spaces().count_retired_addresses(pool);
         (held > 0).then_some(Note::Retired { held })
     }
 
@@ -265,14 +273,14 @@ impl Ledger {
     }
 
     /// Adds the ranges `more` to the retired row of a pool, and takes those that are in effect out of it: R3.15, R3.16.
-    fn retire(&mut self, pool: &PoolId, more: &[Range], in_force: &[Range], cool_down: u64) {
+    fn update_retired_ranges(&mut self, pool: &PoolId, more: &[Range], in_force: &[Range], cool_down: u64) {
         let old = self.tables().retired().get(pool).cloned();
         let before = old.as_ref().map(|row| row.ranges.as_slice()).unwrap_or_default();
         let mut ranges: Vec<Range> = before.iter().flat_map(|range| range.without_all(in_force)).collect();
         ranges.extend_from_slice(more);
         if ranges != before {
             let cool_down = old.filter(|_| more.is_empty()).map_or(cool_down, |row| row.cool_down);
-            self.put_retired(pool, ranges, cool_down);
+            self.put_retired_pool(pool, ranges, cool_down);
         }
     }
 
@@ -281,9 +289,9 @@ impl Ledger {
         let pool = &put.pool;
         self.emit(Event::Deleted(ObjectId::Pool(pool.clone())));
         self.record_pool(source, put, old.ranges.clone(), None);
-        if let Some(obstacle) = self.overlap(pool, ranges) {
+        if let Some(blocker) = self.find_pool_overlap(pool, ranges) {
             self.set_ranges(pool, &[], old.wanted.cool_down);
-            self.set_pool_waiting(pool, Some(obstacle));
+            self.set_pool_waiting(pool, Some(blocker));
         } else {
             self.set_ranges(pool, ranges, old.wanted.cool_down);
         }
@@ -292,14 +300,14 @@ impl Ledger {
 
     /// Begins work on a pool: R18.26, R18.28. R18.27
     fn begin_pool_work(&mut self, pool: &PoolId) {
-        if let Some(next) = self.derived().naming.first(pool, Bound::Unbounded) {
+        if let Some(next) = self.derived().pool_users.first_user_from(pool, Bound::Unbounded) {
             let since = self.tables().pool_works().get(pool).map_or(self.now.revision, |row| row.since);
             self.put(pool.clone(), PoolWork { since, next });
         }
     }
 
     /// The revisions at which a pool user's requests first became pending.
-    fn waits_of(&self, user: &PoolUser) -> Vec<Revision> {
+    fn wait_revisions_of(&self, user: &PoolUser) -> Vec<Revision> {
         match user {
             PoolUser::Reservation(id) => {
                 let waiting = self.tables().reservations().get(id).and_then(|row| row.waiting.as_ref());
@@ -316,37 +324,37 @@ impl Ledger {
     pub(super) fn continue_pool_work(&mut self, pool: &PoolId) {
         let Some(work) = self.tables().pool_works().get(pool).cloned() else { return };
         let mut from = Bound::Included(work.next);
-        while let Some(next) = self.derived().naming.first(pool, from.as_ref()) {
+        while let Some(next) = self.derived().pool_users.first_user_from(pool, from.as_ref()) {
             if !self.has_budget() {
                 self.put(pool.clone(), PoolWork { since: work.since, next });
                 return;
             }
             match &next {
-                PoolUser::Reservation(id) => drop(self.begin_with_planning(id, None)),
-                PoolUser::Egress(created) => self.look_at_items(&created.name, pool),
+                PoolUser::Reservation(id) => drop(self.reconcile_reservation(id, None)),
+                PoolUser::Egress(created) => self.reconcile_egress_with_pool(&created.name, pool),
             }
-            for since in self.waits_of(&next) {
-                self.look_at_waiter(since);
+            for since in self.wait_revisions_of(&next) {
+                self.recheck_waiter(since);
             }
-            self.now.spent += 1;
+            self.now.budget_used += 1;
             from = Bound::Excluded(next);
         }
         self.remove::<PoolWork>(pool);
     }
 }
 
-fn common(ranges: &[Range], others: &[Range]) -> Vec<Range> {
+fn intersect_ranges(ranges: &[Range], others: &[Range]) -> Vec<Range> {
     ranges.iter().flat_map(|range| others.iter().filter_map(|other| range.intersection(*other))).collect()
 }
 
 /// Whether a range overlaps with any of these disjoint ones, which are listed by their first address.
-fn is_claimed(claimed: &BTreeMap<IpAddr, Range>, range: Range) -> bool {
+fn overlaps_claimed(claimed: &BTreeMap<IpAddr, Range>, range: Range) -> bool {
     let before = claimed.range(..=range.last()).next_back();
     before.is_some_and(|(_, other)| other.intersection(range).is_some())
 }
 
 /// Refuses another gateway or prefix length for an IPPool: R2.17.
-fn immutable(old: &PutPool, new: &PutPool) -> Result<(), Rejection> {
+fn check_immutable_fields(old: &PutPool, new: &PutPool) -> Result<(), Rejection> {
     let (PoolKind::IpPool, Some(old_subnet), Some(new_subnet)) = (new.pool.kind, &old.subnet, &new.subnet) else {
         return Ok(());
     };

@@ -1,7 +1,7 @@
 //! Previews a command's changes by applying it and rolling it back. Operators get a [`DryRun`](crate::DryRun) on a
 //! copy.
 
-use super::{Ledger, LeftAlone};
+use super::{DeferredWork, Ledger};
 use crate::Change;
 use crate::entry::Command;
 use crate::outcome::Rejection;
@@ -11,23 +11,23 @@ impl Ledger {
     /// side effects within that entry. Unfinished work of earlier entries and the command's term are ignored. The
     /// command is applied and rolled back, so the ledger is unchanged.
     pub fn preview(&mut self, command: &Command) -> Result<Vec<Change>, Rejection> {
-        let unfinished = self.unfinished;
+        let unfinished = self.has_unfinished_work;
         let index = self.now.index;
-        let mark = self.state.mark();
-        self.begin(index + 1, 0);
-        self.left_alone = LeftAlone {
+        let mark = self.state.savepoint();
+        self.begin_entry(index + 1, 0);
+        self.deferred_work = DeferredWork {
             reservations: self.derived().pending.iter().map(|(_, id)| id.clone()).collect(),
             pools: self.derived().pool_works.iter().map(|(_, pool)| pool.clone()).collect(),
         };
         let term = command.only_in_term.unwrap_or_default();
-        let outcome = self.command(term, command);
-        self.place_for_all();
+        let outcome = self.apply_command(term, command);
+        self.place_at_entry_end();
         let changes = std::mem::take(&mut self.changes);
-        self.state.take_back(mark);
-        self.begin(index, 0);
-        self.noted.clear();
-        self.left_alone = LeftAlone::default();
-        self.unfinished = unfinished;
+        self.state.roll_back(mark);
+        self.begin_entry(index, 0);
+        self.address_notes.clear();
+        self.deferred_work = DeferredWork::default();
+        self.has_unfinished_work = unfinished;
         outcome.map(|_| changes)
     }
 }

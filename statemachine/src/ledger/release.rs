@@ -1,7 +1,7 @@
 //! `ReleaseRetained`: an operator releases retained addresses that are no longer needed (R6.22 to R6.26).
 
 use super::Ledger;
-use super::refusals::not_held;
+use super::rejections::not_held_outcome;
 use crate::command::ReleaseRetained;
 use crate::object::StatefulSetId;
 use crate::outcome::{Need, Outcome, Rejection};
@@ -12,11 +12,11 @@ impl Ledger {
     pub(super) fn release_retained(&mut self, release: &ReleaseRetained) -> Result<Outcome, Rejection> {
         let ReleaseRetained { id, ordinal } = release;
         let most = if ordinal.is_some() { 1 } else { usize::MAX };
-        let mut there = self.some_ordinals(id, ordinal.unwrap_or(0), most);
+        let mut there = self.ordinals_from(id, ordinal.unwrap_or(0), most);
         there.retain(|there| ordinal.is_none_or(|ordinal| ordinal == *there));
-        let Some(first) = there.first().copied() else { return Ok(not_held(None, None)) };
-        there.retain(|ordinal| self.need(id, *ordinal).is_none());
-        if let Some(why) = self.need(id, first).filter(|_| there.is_empty()) {
+        let Some(first) = there.first().copied() else { return Ok(not_held_outcome(None, None)) };
+        there.retain(|ordinal| self.why_ordinal_is_needed(id, *ordinal).is_none());
+        if let Some(why) = self.why_ordinal_is_needed(id, first).filter(|_| there.is_empty()) {
             return Err(Rejection::StillNeeded { id: id.clone(), ordinal: first, why });
         }
         for (nth, ordinal) in there.into_iter().enumerate() {
@@ -25,12 +25,12 @@ impl Ledger {
             }
             self.free_ordinal(id, ordinal);
         }
-        self.end_if_empty(id);
+        self.remove_reservation_if_empty(id);
         Ok(Outcome::default())
     }
 
     /// Why an ordinal is not spare. `None` if it is: R6.22, R6.24.
-    fn need(&self, id: &StatefulSetId, ordinal: u32) -> Option<Need> {
+    fn why_ordinal_is_needed(&self, id: &StatefulSetId, ordinal: u32) -> Option<Need> {
         let row = self.tables().ordinals().get(&(id.clone(), ordinal));
         if let Some(bound) = row.as_ref().and_then(|row| row.pod.as_ref()) {
             return Some(Need::Pod(bound.pod.clone()));

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use super::Ledger;
-use super::refusals::{malformed, not_held, same_source};
-use super::retention::when_deleted;
+use super::rejections::{check_same_source, malformed, not_held_outcome};
+use super::retention::retention_when_deleted;
 use crate::change::Event;
 use crate::command::{ReleaseReservation, Reserve, ReserveSpec, Retention};
 use crate::mode::Mode;
@@ -70,7 +70,7 @@ impl Ledger {
         self.check_replicas(spec, old.as_ref())?;
         check_spec(self.mode(), spec)?;
         if let Some(row) = old.as_ref().filter(|row| row.spec.is_some()) {
-            same_source("StatefulSet", &id.to_string(), &row.source, source)?;
+            check_same_source("StatefulSet", &id.to_string(), &row.source, source)?;
             if row.uid == *uid && row.spec.as_ref() == Some(spec) {
                 return Ok(Outcome::default());
             }
@@ -78,10 +78,10 @@ impl Ledger {
             return Ok(Outcome::default());
         }
         if old.is_none() {
-            self.check_room_for_another(id)?;
+            self.check_namespace_reservation_limit(id)?;
         }
         let taken_over = old.as_ref().filter(|row| row.uid != *uid && !row.uid.is_empty());
-        let left = taken_over.map(|row| when_deleted(self.mode(), row));
+        let left = taken_over.map(|row| retention_when_deleted(self.mode(), row));
         let stamp = self.emit(Event::Put(ObjectId::Reservation(id.clone())));
         let row = ReservationRow {
             source: source.clone(),
@@ -93,8 +93,8 @@ impl Ledger {
             pending: old.and_then(|row| row.pending),
         };
         self.put(id.clone(), row);
-        if !self.begin_with_planning(id, left) {
-            self.set_waiting(id, vec![Waiting::Queued]);
+        if !self.reconcile_reservation(id, left) {
+            self.set_reservation_waiting(id, vec![Waiting::Queued]);
         }
         Ok(Outcome::default())
     }
@@ -111,7 +111,7 @@ impl Ledger {
     }
 
     /// Refuses another reservation in a Namespace that has as many as it may: R5.31.
-    fn check_room_for_another(&self, id: &StatefulSetId) -> Result<(), Rejection> {
+    fn check_namespace_reservation_limit(&self, id: &StatefulSetId) -> Result<(), Rejection> {
         let first = StatefulSetId { namespace: id.namespace.clone(), name: Name::default() };
         let mut of_namespace = self.tables().reservations().range(first..);
         let last = of_namespace.nth(ReserveSpec::PER_NAMESPACE_MAX - 1);
@@ -130,35 +130,37 @@ impl Ledger {
         release: &ReleaseReservation,
     ) -> Result<Outcome, Rejection> {
         let id = &release.id;
-        let Some(mut row) = self.tables().reservations().get(id).cloned() else { return Ok(not_held(None, None)) };
+        let Some(mut row) = self.tables().reservations().get(id).cloned() else {
+            return Ok(not_held_outcome(None, None));
+        };
         if row.spec.is_none() {
             return Ok(self.release_undeclared(source, release, &row));
         }
-        same_source("StatefulSet", &id.to_string(), &row.source, source)?;
+        check_same_source("StatefulSet", &id.to_string(), &row.source, source)?;
         if row.uid != release.uid {
-            return Ok(not_held(Some(row.uid), Some(row.stamp.revision)));
+            return Ok(not_held_outcome(Some(row.uid), Some(row.stamp.revision)));
         }
         row.spec = None;
         row.stamp = self.emit(Event::Deleted(ObjectId::Reservation(id.clone())));
         row.waiting = None;
         self.put(id.clone(), row);
-        self.begin_without_planning(id);
+        self.reconcile_releases_only(id);
         Ok(Outcome::default())
     }
 
     /// Releases the adopted addresses of a StatefulSet that was deleted before it was declared: R16.35.
     fn release_undeclared(&mut self, source: &Source, release: &ReleaseReservation, row: &ReservationRow) -> Outcome {
         if row.source != *source || row.uid != release.uid || row.uid.is_empty() {
-            return not_held(None, None);
+            return not_held_outcome(None, None);
         }
         let before = self.now.revision;
-        self.begin_without_planning(&release.id);
+        self.reconcile_releases_only(&release.id);
         let is_pending = self.tables().reservations().get(&release.id).is_some_and(|row| row.pending.is_some());
-        if self.now.revision == before && !is_pending { not_held(None, None) } else { Outcome::default() }
+        if self.now.revision == before && !is_pending { not_held_outcome(None, None) } else { Outcome::default() }
     }
 
     /// Records or clears the pending reasons of a reservation: R5.28, R5.29.
-    pub(super) fn set_waiting(&mut self, id: &StatefulSetId, waiting: Vec<Waiting>) {
+    pub(super) fn set_reservation_waiting(&mut self, id: &StatefulSetId, waiting: Vec<Waiting>) {
         let Some(mut row) = self.tables().reservations().get(id).cloned() else { return };
         let object = ObjectId::Reservation(id.clone());
         match (&row.waiting, waiting.is_empty()) {

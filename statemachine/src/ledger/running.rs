@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use super::Ledger;
 use super::derived::bindings::Ordinal;
-use super::grants::check_wish;
+use super::grants::check_request_limits;
 use crate::change::Event;
 use crate::command::{Grant, Owner, PodOwner};
 use crate::holder::Holder;
@@ -15,16 +15,16 @@ use crate::{Name, rules};
 
 impl Ledger {
     /// Handles a `Grant`, and records the addresses that a StatefulSet's Pod runs with: R25.8, R25.10, R25.11.
-    pub(super) fn grant_running(&mut self, source: &Source, grant: &Grant) -> Result<Outcome, Rejection> {
-        let counts = !grant.addresses.is_empty() && rules::avoids_conflicts(self.now.rules) && !self.beside_antrea();
+    pub(super) fn grant_and_record_running(&mut self, source: &Source, grant: &Grant) -> Result<Outcome, Rejection> {
+        let counts = !grant.addresses.is_empty() && rules::avoids_conflicts(self.now.rules) && !self.is_antrea_mode();
         let (Owner::Pod(owner @ PodOwner { ordinal: Some(named), uid, .. }), true) = (&grant.owner, counts) else {
             return self.grant_to_owner(source, grant);
         };
-        let bound = self.binding_named(owner).filter(|_| !self.is_bindable(source, owner, &named.0, named.1));
+        let bound = self.preferred_binding(owner).filter(|_| !self.is_bindable(source, owner, &named.0, named.1));
         if bound.as_ref().and_then(|at| self.binding(at)).is_some_and(|binding| binding.source != *source) {
             return self.grant_to_owner(source, grant);
         }
-        check_wish(&[], &grant.addresses)?;
+        check_request_limits(&[], &grant.addresses)?;
         let was_bound = bound.is_some();
         let at = bound.unwrap_or_else(|| named.clone());
         let row = RunningRow { uid: uid.clone(), addresses: grant.addresses.clone() };
@@ -41,15 +41,15 @@ impl Ledger {
         }
         let mut is_granted = false;
         for &address in &grant.addresses {
-            if let Some(pool) = self.pool_to_take(&pools, address) {
-                self.grant(address, &pool, Holder::Ordinal { id: id.clone(), ordinal, former: true });
+            if let Some(pool) = self.pool_for_running_address(&pools, address) {
+                self.grant_address(address, &pool, Holder::Ordinal { id: id.clone(), ordinal, former: true });
                 is_granted = true;
             }
         }
         if is_granted && self.tables().reservations().get(&id).is_some_and(|row| row.spec.is_some()) {
-            self.begin_with_planning(&id, None);
+            self.reconcile_reservation(&id, None);
         } else if is_granted || is_news {
-            self.work_on_ordinal(&id, ordinal);
+            self.on_binding_changed(&id, ordinal);
         }
         Ok(outcome)
     }
@@ -59,17 +59,17 @@ impl Ledger {
     }
 
     /// The pool of an address that a Pod's ordinal takes because the Pod runs with it: R25.10.
-    fn pool_to_take(&self, named: &[Name], address: IpAddr) -> Option<PoolId> {
-        let pool = self.spaces().pool_with(address)?;
+    fn pool_for_running_address(&self, named: &[Name], address: IpAddr) -> Option<PoolId> {
+        let pool = self.spaces().pool_containing(address)?;
         // The Pod's status may still show an address that it has just declined.
         let cooling = self.tables().cooling().get(&address);
         let is_declined = cooling.is_some_and(|row| matches!(row.former, Holder::Observed { .. }));
         let is_named = pool.kind == PoolKind::IpPool && named.contains(&pool.name);
-        (is_named && !is_declined && !self.spaces().pool(pool)?.is_held(address)).then(|| pool.clone())
+        (is_named && !is_declined && !self.spaces().free_space(pool)?.is_held(address)).then(|| pool.clone())
     }
 
     /// Empty unless the report is from the Pod with this UID.
-    pub(super) fn reported(&self, at: &Ordinal, uid: &Name) -> &[IpAddr] {
+    pub(super) fn reported_addresses(&self, at: &Ordinal, uid: &Name) -> &[IpAddr] {
         let row = self.tables().running().get(at).filter(|row| row.uid == *uid);
         row.map(|row| row.addresses.as_slice()).unwrap_or_default()
     }

@@ -19,7 +19,7 @@ use crate::waiting::{PoolRoom, Waiting};
 
 /// A request for addresses of one family.
 #[derive(Clone, Debug)]
-pub(super) struct Ask<'a> {
+pub(super) struct AllocationRequest<'a> {
     pub(super) owner: &'a OwnerKey,
     /// Pools of one family, in order of preference.
     pub(super) pools: &'a [PoolId],
@@ -30,30 +30,32 @@ pub(super) struct Ask<'a> {
 
 impl Ledger {
     /// The addresses to grant, ascending, and their pool.
-    pub(super) fn search(&self, ask: &Ask<'_>) -> Option<(PoolId, Vec<IpAddr>)> {
+    pub(super) fn find_free_addresses(&self, request: &AllocationRequest<'_>) -> Option<(PoolId, Vec<IpAddr>)> {
         #[cfg(feature = "next-rules")]
-        let last_first: Vec<PoolId> = ask.pools.iter().rev().cloned().collect();
+        let last_first: Vec<PoolId> = request.pools.iter().rev().cloned().collect();
         #[cfg(feature = "next-rules")]
-        let ask = &match ask.owner {
-            OwnerKey::Named(_) if rules::last_pool_first(self.now.rules) => Ask { pools: &last_first, ..ask.clone() },
-            _ => ask.clone(),
+        let request = &match request.owner {
+            OwnerKey::Named(_) if rules::last_pool_first(self.now.rules) => {
+                AllocationRequest { pools: &last_first, ..request.clone() }
+            }
+            _ => request.clone(),
         };
-        let cooled = self.holders().cooling_for(ask.owner);
-        if let Some(found) = self.kept_for(ask, &cooled) {
+        let cooled = self.holders().cooling_addresses_of(request.owner);
+        if let Some(found) = self.find_own_closed_address(request, &cooled) {
             return Some(found);
         }
-        let headroom_of = match ask.owner {
+        let headroom_of = match request.owner {
             OwnerKey::Reservation(id) => Some(id),
             _ => None,
         };
         let tails = headroom_of.map(|id| self.spaces().tails_of(id)).unwrap_or_default();
         let own = Own { headroom_of, tails: &tails, cooled: &cooled };
         for pass in Pass::ALL {
-            let headroom = if pass == Pass::Clear { ask.headroom } else { 0 };
-            for pool in ask.pools {
-                let Some(space) = self.spaces().pool(pool) else { continue };
-                if let Some(runs) = space.search(pass, ask.count, headroom, ask.contiguity, own) {
-                    return Some((pool.clone(), addresses(&runs)));
+            let headroom = if pass == Pass::Clear { request.headroom } else { 0 };
+            for pool in request.pools {
+                let Some(space) = self.spaces().free_space(pool) else { continue };
+                if let Some(runs) = space.search(pass, request.count, headroom, request.contiguity, own) {
+                    return Some((pool.clone(), expand_runs(&runs)));
                 }
             }
         }
@@ -61,37 +63,41 @@ impl Ledger {
     }
 
     /// An address that is closed to all but this owner: R4.23. Those of a reservation belong to single ordinals (R5.30).
-    fn kept_for(&self, ask: &Ask<'_>, cooled: &[IpAddr]) -> Option<(PoolId, Vec<IpAddr>)> {
-        if ask.count != 1 || matches!(ask.owner, OwnerKey::Reservation(_)) {
+    fn find_own_closed_address(
+        &self,
+        request: &AllocationRequest<'_>,
+        cooled: &[IpAddr],
+    ) -> Option<(PoolId, Vec<IpAddr>)> {
+        if request.count != 1 || matches!(request.owner, OwnerKey::Reservation(_)) {
             return None;
         }
         // A Pod could not start with an address that another attachment still has: R21.22.
-        let is_pod = matches!(ask.owner, OwnerKey::Pod(..));
+        let is_pod = matches!(request.owner, OwnerKey::Pod(..));
         let is_blocked = |address: &IpAddr| is_pod && self.derived().attached_to(*address).next().is_some();
-        ask.pools.iter().find_map(|pool| {
-            let space = self.spaces().pool(pool)?;
+        request.pools.iter().find_map(|pool| {
+            let space = self.spaces().free_space(pool)?;
             let address = cooled.iter().find(|address| space.is_closed(**address) && !is_blocked(address))?;
             Some((pool.clone(), vec![*address]))
         })
     }
 
     /// The address's holder, or its previous holder if it is closed to this owner (R4.24).
-    pub(super) fn taken_by(&self, address: IpAddr, owner: &OwnerKey) -> Option<Holder> {
+    pub(super) fn blocking_holder(&self, address: IpAddr, owner: &OwnerKey) -> Option<Holder> {
         if let Some(grant) = self.tables().grants().get(&address) {
             return Some(grant.holder);
         }
         let row = self.tables().cooling().get(&address).filter(CoolingRow::is_closed)?;
-        let is_own = !matches!(owner, OwnerKey::Reservation(_)) && OwnerKey::of(&row.former) == *owner;
+        let is_own = !matches!(owner, OwnerKey::Reservation(_)) && OwnerKey::from_holder(&row.former) == *owner;
         (!is_own).then_some(row.former)
     }
 
     /// Notes if an address that is about to be granted is cooling or in another's headroom: R4.17, R4.20.
-    pub(super) fn note(&mut self, owner: &OwnerKey, pool: &PoolId, address: IpAddr) {
-        let Some(space) = self.spaces().pool(pool) else { return };
+    pub(super) fn record_allocation_notes(&mut self, owner: &OwnerKey, pool: &PoolId, address: IpAddr) {
+        let Some(space) = self.spaces().free_space(pool) else { return };
         let mut notes = Vec::new();
         if space.is_cooling(address)
             && let Some(row) = self.tables().cooling().get(&address)
-            && OwnerKey::of(&row.former) != *owner
+            && OwnerKey::from_holder(&row.former) != *owner
         {
             notes.push(Note::WasCooling { former: row.former });
         }
@@ -100,11 +106,11 @@ impl Ledger {
         {
             notes.push(Note::WasHeadroom { of: of.clone() });
         }
-        self.noted.extend(notes.into_iter().map(|note| (owner.clone(), address, note)));
+        self.address_notes.extend(notes.into_iter().map(|note| (owner.clone(), address, note)));
     }
 
-    pub(super) fn pool_giving<'a>(&self, pools: &'a [PoolId], address: IpAddr) -> Option<&'a PoolId> {
-        pools.iter().find(|pool| self.is_live(pool, address))
+    pub(super) fn find_pool_containing<'a>(&self, pools: &'a [PoolId], address: IpAddr) -> Option<&'a PoolId> {
+        pools.iter().find(|pool| self.is_in_effective_ranges(pool, address))
     }
 
     /// The family of a known pool: R3.10.
@@ -116,9 +122,9 @@ impl Ledger {
         }
     }
 
-    pub(super) fn rooms(&self, pools: &[PoolId], needed: u32) -> Vec<PoolRoom> {
+    pub(super) fn free_space_by_pool(&self, pools: &[PoolId], needed: u32) -> Vec<PoolRoom> {
         let room = |pool: &PoolId| {
-            let space = self.spaces().pool(pool);
+            let space = self.spaces().free_space(pool);
             PoolRoom {
                 pool: pool.clone(),
                 needed: u128::from(needed),
@@ -130,8 +136,8 @@ impl Ledger {
     }
 
     /// Why a search found nothing: R5.26.
-    pub(super) fn no_room(&self, family: Family, pools: &[PoolId], needed: u32) -> Waiting {
-        let tried = self.rooms(pools, needed);
+    pub(super) fn no_room_reason(&self, family: Family, pools: &[PoolId], needed: u32) -> Waiting {
+        let tried = self.free_space_by_pool(pools, needed);
         if tried.iter().any(|room| room.free >= room.needed) {
             Waiting::NoBlock { family, tried }
         } else {
@@ -140,7 +146,7 @@ impl Ledger {
     }
 }
 
-fn addresses(runs: &[Run]) -> Vec<IpAddr> {
+fn expand_runs(runs: &[Run]) -> Vec<IpAddr> {
     let run = |run: &Run| {
         let first = run.first;
         (0..run.count).filter_map(move |n| offset(first, u128::from(n)))

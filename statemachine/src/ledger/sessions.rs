@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::Ledger;
 use super::agents::TEXT_MAX;
 use super::nodes::check_node_name;
-use super::refusals::at_most;
+use super::rejections::check_at_most;
 use crate::Name;
 use crate::change::Event;
 use crate::outcome::{Outcome, Rejection};
@@ -13,13 +13,13 @@ use crate::session::{Liveness, PutSessions, Session, SessionState};
 
 /// R22.6
 fn check_bounds(put: &PutSessions) -> Result<(), Rejection> {
-    at_most("sessions", put.sessions.len(), PutSessions::MAX, "sessions")?;
+    check_at_most("sessions", put.sessions.len(), PutSessions::MAX, "sessions")?;
     for (node, session) in &put.sessions {
         check_node_name("node", node)?;
         let Some(session) = session else { continue };
-        at_most("boot", session.boot.len(), TEXT_MAX, "bytes")?;
+        check_at_most("boot", session.boot.len(), TEXT_MAX, "bytes")?;
         if let SessionState::Restarting { holds } = &session.state {
-            at_most("holds", holds.len(), Session::HOLDS_MAX, "addresses")?;
+            check_at_most("holds", holds.len(), Session::HOLDS_MAX, "addresses")?;
         }
     }
     Ok(())

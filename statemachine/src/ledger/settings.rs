@@ -1,7 +1,7 @@
 //! `PutSettings`, and `RaiseRules`, which raises the cluster version (`spec/13-settings.md`).
 
 use super::Ledger;
-use super::refusals::malformed;
+use super::rejections::malformed;
 use crate::Millis;
 use crate::change::Event;
 use crate::command::{PutSettings, RaiseRules};
@@ -43,13 +43,13 @@ impl Ledger {
         if settings == *old {
             return Ok(Outcome::default());
         }
-        let left = if put.force { 0 } else { self.would_unplace(|ledger| ledger.set_settings(&settings)) };
+        let left = if put.force { 0 } else { self.count_unplaced_by_change(|ledger| ledger.set_settings(&settings)) };
         if left > 0 {
             let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
             return Err(Rejection::WouldUnplace { left: count(left), placed: count(self.tables().placements().len()) });
         }
         self.set_settings(&settings);
-        self.place_now();
+        self.run_placement_pass();
         Ok(Outcome::default())
     }
 

@@ -27,7 +27,7 @@ pub(super) struct State {
 
 /// A point to which the current command can be rolled back.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Mark(usize);
+pub(super) struct Savepoint(usize);
 
 impl State {
     pub(super) fn tables(&self) -> &Tables {
@@ -49,37 +49,37 @@ impl State {
     }
 
     pub(super) fn put<R: Derive>(&mut self, mut key: R::Key, row: R) {
-        let old = self.set(&mut key, row);
-        self.note(R::key(key), old.map(R::row));
+        let old = self.write_row(&mut key, row);
+        self.push_undo(R::key(key), old.map(R::row));
     }
 
     /// Removes a row. Returns it as it was, if it was there.
     pub(super) fn remove<R: Derive>(&mut self, key: &R::Key) -> Option<R> {
-        let old = self.unset::<R>(key)?;
-        self.note(R::key(key.clone()), Some(old.clone().row()));
+        let old = self.delete_row::<R>(key)?;
+        self.push_undo(R::key(key.clone()), Some(old.clone().row()));
         Some(old)
     }
 
     /// Writes a row without an undo record. The error is its key, if the row is of another kind.
-    pub(super) fn restore(&mut self, mut key: Key, row: Row) -> Result<(), Key> {
-        with_row!((&mut key, row), |k, r| drop(self.set(k, r)), return Err(key));
+    pub(super) fn restore_row(&mut self, mut key: Key, row: Row) -> Result<(), Key> {
+        with_row!((&mut key, row), |k, r| drop(self.write_row(k, r)), return Err(key));
         Ok(())
     }
 
-    pub(super) fn mark(&self) -> Mark {
-        Mark(self.journal.len())
+    pub(super) fn savepoint(&self) -> Savepoint {
+        Savepoint(self.journal.len())
     }
 
     /// Rolls the rows and the indexes back to a savepoint.
-    pub(super) fn take_back(&mut self, to: Mark) {
+    pub(super) fn roll_back(&mut self, to: Savepoint) {
         while self.journal.len() > to.0 {
             let Some((key, old)) = self.journal.pop() else { return };
             match old {
-                Some(row) => self.restore(key, row).expect("a row is noted under its own key"),
-                None => with_key!(key, |k, R| self.forget::<R>(&k)),
+                Some(row) => self.restore_row(key, row).expect("a row is noted under its own key"),
+                None => with_key!(key, |k, R| self.discard_row::<R>(&k)),
             }
         }
-        self.derived.waiters.take_back();
+        self.derived.waiters.roll_back();
     }
 
     /// Ends the current command. It cannot be rolled back any more.
@@ -94,33 +94,33 @@ impl State {
     }
 
     /// The keys of the rows changed since the last call.
-    pub(super) fn take_touched(&mut self) -> BTreeSet<Key> {
+    pub(super) fn take_touched_keys(&mut self) -> BTreeSet<Key> {
         std::mem::take(&mut self.touched)
     }
 
     /// The keys of the rows created since the last call.
-    pub(super) fn take_fresh(&mut self) -> BTreeSet<Key> {
+    pub(super) fn take_created_keys(&mut self) -> BTreeSet<Key> {
         std::mem::take(&mut self.fresh)
     }
 
-    fn note(&mut self, key: Key, old: Option<Row>) {
+    fn push_undo(&mut self, key: Key, old: Option<Row>) {
         self.journal.push((key, old));
     }
 
-    fn set<R: Derive>(&mut self, key: &mut R::Key, mut row: R) -> Option<R> {
-        row.share_names(key, &self.tables);
+    fn write_row<R: Derive>(&mut self, key: &mut R::Key, mut row: R) -> Option<R> {
+        row.intern_names(key, &self.tables);
         let old = R::set(&mut self.tables, key, Some(&row));
-        R::derive(&mut self.derived, &self.tables, key, old.as_ref(), Some(&row));
+        R::update_indexes(&mut self.derived, &self.tables, key, old.as_ref(), Some(&row));
         old
     }
 
-    fn forget<R: Derive>(&mut self, key: &R::Key) {
-        self.unset::<R>(key);
+    fn discard_row<R: Derive>(&mut self, key: &R::Key) {
+        self.delete_row::<R>(key);
     }
 
-    fn unset<R: Derive>(&mut self, key: &R::Key) -> Option<R> {
+    fn delete_row<R: Derive>(&mut self, key: &R::Key) -> Option<R> {
         let old = R::set(&mut self.tables, key, None)?;
-        R::derive(&mut self.derived, &self.tables, key, Some(&old), None);
+        R::update_indexes(&mut self.derived, &self.tables, key, Some(&old), None);
         Some(old)
     }
 }

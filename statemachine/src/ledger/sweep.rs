@@ -1,7 +1,7 @@
 //! `Sweep`: garbage collection of objects that are missing from a full list of their source (R14.1 to R14.8).
 
 use super::Ledger;
-use super::refusals::malformed;
+use super::rejections::malformed;
 use crate::command::{DeleteEgress, DeleteNode, DeletePool, Gone, OwnerRef, ReleaseGrant, ReleaseReservation, Sweep};
 use crate::holder::Holder;
 use crate::object::{ObjectId, Source};
@@ -11,7 +11,7 @@ use crate::{Key, Name, Revision, Row};
 /// The most objects of one Sweep.
 const MAX_SWEEP: usize = 256;
 
-fn matches(source: &Source, gone: &Gone, (uid, recorded, changed): &(Name, Source, Revision)) -> bool {
+fn matches_sweep_item(source: &Source, gone: &Gone, (uid, recorded, changed): &(Name, Source, Revision)) -> bool {
     *uid == gone.uid && recorded == source && *changed <= gone.unchanged_since
 }
 
@@ -21,11 +21,11 @@ impl Ledger {
             return Err(malformed("gone", &sweep.gone.len().to_string(), &format!("at most {MAX_SWEEP} objects")));
         }
         let mut left_alone = 0;
-        let unchanged: Vec<bool> = sweep.gone.iter().map(|gone| self.is_gone(source, gone)).collect();
+        let unchanged: Vec<bool> = sweep.gone.iter().map(|gone| self.is_sweepable(source, gone)).collect();
         for (gone, unchanged) in sweep.gone.iter().zip(unchanged) {
             let before = self.now.revision;
             let swept = unchanged && self.sweep_one(source, gone).is_ok();
-            if !swept || (self.now.revision == before && !self.is_pending(&gone.object)) {
+            if !swept || (self.now.revision == before && !self.has_pending_work(&gone.object)) {
                 left_alone += 1;
             }
         }
@@ -34,45 +34,45 @@ impl Ledger {
     }
 
     /// Whether the object is a reservation that has work left to do.
-    fn is_pending(&self, object: &ObjectId) -> bool {
+    fn has_pending_work(&self, object: &ObjectId) -> bool {
         let ObjectId::Reservation(id) = object else { return false };
         self.tables().reservations().get(id).is_some_and(|row| row.pending.is_some())
     }
 
     /// Whether the object is of this source, has this UID, and has not changed since the list began.
-    fn is_gone(&self, source: &Source, gone: &Gone) -> bool {
+    fn is_sweepable(&self, source: &Source, gone: &Gone) -> bool {
         let declared = match &gone.object {
-            ObjectId::Pool(id) => self.declared(&Key::Pool(id.clone())),
+            ObjectId::Pool(id) => self.declaration_of(&Key::Pool(id.clone())),
             // Also one that was adopted and never declared: R14.7.
             ObjectId::Reservation(id) => {
                 let row = self.tables().reservations().get(id);
                 row.map(|row| (row.uid.clone(), row.source.clone(), row.stamp.revision))
             }
-            ObjectId::Egress(name) => self.declared(&Key::Egress(name.clone())),
-            ObjectId::Node(name) => self.declared(&Key::Node(name.clone())),
-            ObjectId::Pod(namespace, name) => return self.is_pod_gone(source, gone, namespace, name),
+            ObjectId::Egress(name) => self.declaration_of(&Key::Egress(name.clone())),
+            ObjectId::Node(name) => self.declaration_of(&Key::Node(name.clone())),
+            ObjectId::Pod(namespace, name) => return self.is_pod_sweepable(source, gone, namespace, name),
         };
-        declared.is_some_and(|declared| matches(source, gone, &declared))
+        declared.is_some_and(|declared| matches_sweep_item(source, gone, &declared))
     }
 
     /// A Pod can be bound to an ordinal, and another Pod of its name can hold addresses outside reservations. The one
     /// with the UID is meant: R14.6.
-    fn is_pod_gone(&self, source: &Source, gone: &Gone, namespace: &Name, name: &Name) -> bool {
-        let bound = self.bound_by_name(namespace, name);
-        let bound = bound.and_then(|at| self.declared(&Key::Ordinal(at)));
+    fn is_pod_sweepable(&self, source: &Source, gone: &Gone, namespace: &Name, name: &Name) -> bool {
+        let bound = self.find_binding_by_name(namespace, name);
+        let bound = bound.and_then(|at| self.declaration_of(&Key::Ordinal(at)));
         if let Some(declared) = bound.filter(|(uid, ..)| *uid == gone.uid) {
-            return matches(source, gone, &declared);
+            return matches_sweep_item(source, gone, &declared);
         }
-        let held = self.held_by_pod(namespace, name);
+        let held = self.pod_grants(namespace, name);
         let latest = held.iter().map(|(_, row)| row.stamp.revision).max().unwrap_or_default();
         held.first().is_some_and(|(_, row)| match &row.holder {
-            Holder::Pod { pod, source: of } => matches(source, gone, &(pod.uid.clone(), of.clone(), latest)),
+            Holder::Pod { pod, source: of } => matches_sweep_item(source, gone, &(pod.uid.clone(), of.clone(), latest)),
             _ => false,
         })
     }
 
     /// The UID and the source of what a row declares, and the revision of its latest change.
-    fn declared(&self, key: &Key) -> Option<(Name, Source, Revision)> {
+    fn declaration_of(&self, key: &Key) -> Option<(Name, Source, Revision)> {
         let row = self.tables().row(key)?;
         let changed = match &row {
             Row::Pool(row) => row.stamp.revision,

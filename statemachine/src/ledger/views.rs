@@ -45,8 +45,8 @@ pub struct Holding {
 impl Ledger {
     /// How much of a pool is used. `None` if there is no such pool, and nothing is held of a deleted one.
     pub fn usage(&self, pool: &PoolId) -> Option<Usage> {
-        let retired = self.spaces().strays_len(pool);
-        let Some(space) = self.spaces().pool(pool) else {
+        let retired = self.spaces().count_retired_addresses(pool);
+        let Some(space) = self.spaces().free_space(pool) else {
             let there = self.tables().pools().contains_key(pool) || retired > 0;
             return there.then_some(Usage { retired, ..Usage::default() });
         };
@@ -64,13 +64,13 @@ impl Ledger {
 
     /// The pool whose effective ranges contain the address.
     pub fn pool_with(&self, address: IpAddr) -> Option<&PoolId> {
-        self.spaces().pool_with(address)
+        self.spaces().pool_containing(address)
     }
 
     /// The time at which the last lost Pod of an address counts as terminated, given the Nodes' current state (R19.6).
     /// It is 0 if it already does, and `None` if there is no such Pod.
     pub fn lost_until(&self, address: IpAddr) -> Option<Millis> {
-        self.derived().lost.end(address)
+        self.derived().lost.deadline(address)
     }
 
     /// A reservation's addresses, sorted by ordinal and address.
@@ -80,10 +80,10 @@ impl Ledger {
 
     /// The addresses of at most `most` ordinals from `first` on.
     pub fn holdings_from(&self, id: &StatefulSetId, first: u32, most: usize) -> Vec<Holding> {
-        let Some(held) = self.holders().of(id) else { return Vec::new() };
+        let Some(held) = self.holders().reservation_holdings(id) else { return Vec::new() };
         let mut holdings = Vec::new();
-        for ordinal in held.some_ordinals_from(first, most) {
-            for address in held.of_ordinal(ordinal) {
+        for ordinal in held.ordinals_from(first, most) {
+            for address in held.ordinal_addresses(ordinal) {
                 let Some(grant) = self.tables().grants().get(&address) else { continue };
                 let current = held.current(Family::of(address)).get(ordinal);
                 let former = current != Some(address);
@@ -101,12 +101,12 @@ impl Ledger {
     /// The addresses that a reservation lacks, by family.
     pub fn missing(&self, id: &StatefulSetId) -> Vec<Needed> {
         let spec = self.tables().reservations().get(id).and_then(|row| row.spec.as_ref());
-        spec.map(|spec| self.needed(id, spec)).unwrap_or_default()
+        spec.map(|spec| self.list_needed_addresses(id, spec)).unwrap_or_default()
     }
 
     /// The free space of each of these pools, for a request of `needed` addresses.
     pub fn room(&self, pools: &[PoolId], needed: u32) -> Vec<PoolRoom> {
-        self.rooms(pools, needed)
+        self.free_space_by_pool(pools, needed)
     }
 
     /// Where an egress IP is, and why not on other Nodes: R11.4. `None` if no Egress holds it.
@@ -115,10 +115,16 @@ impl Ledger {
     }
 
     /// The egress IPs that a Node hosts, ascending.
-    pub fn carried(&self, node: &Name) -> Vec<IpAddr> {
+    pub fn egress_ips_on(&self, node: &Name) -> Vec<IpAddr> {
         let mut carried = self.scheduler().addresses_on(node);
         carried.sort_unstable();
         carried
+    }
+
+    #[doc(hidden)]
+    #[deprecated = "use `egress_ips_on`"]
+    pub fn carried(&self, node: &Name) -> Vec<IpAddr> {
+        self.egress_ips_on(node)
     }
 
     /// How many egress IPs a Node hosts, and its capacity. `None` if the Node is not declared.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use super::Ledger;
-use super::refusals::at_most;
+use super::rejections::check_at_most;
 use crate::change::Event;
 use crate::command::{Extended, Grant, Owner, PodOwner, PutNode, PutPool};
 use crate::free_space::FreeSpace;
@@ -15,34 +15,34 @@ use crate::row::{NodeAddresses, NodeRow, PoolExclusions};
 use crate::{Action, Range, Withheld};
 
 /// The most holders that one outcome notes. An exclusion may cover thousands.
-const NOTED_MAX: usize = 16;
+const WITHHELD_NOTES_MAX: usize = 16;
 
 impl Ledger {
     /// Why an address is withheld from new holders: R25.1. It may still have a current holder.
     pub fn withheld(&self, address: IpAddr) -> Option<Withheld> {
-        self.derived().find_withheld(self.tables(), self.spaces().pool_with(address)?, address)
+        self.derived().find_withheld(self.tables(), self.spaces().pool_containing(address)?, address)
     }
 
     /// The withheld addresses of a pool that nobody holds, ascending. They do not count in its usage.
     pub fn list_idle(&self, pool: &PoolId) -> impl Iterator<Item = Range> + '_ {
-        self.spaces().pool(pool).into_iter().flat_map(FreeSpace::list_idle)
+        self.spaces().free_space(pool).into_iter().flat_map(FreeSpace::list_idle)
     }
 
-    /// Why an owner cannot have an address that [`Ledger::taken_by`] leaves to it: R25.3, R25.4.
-    pub(super) fn withheld_by_name(&self, address: IpAddr) -> Option<Withheld> {
-        let space = self.spaces().pool_at(address)?;
-        let is_refused = space.is_withheld(address) && !space.is_closed(address) && !self.adopting();
+    /// Why an owner cannot have an address that [`Ledger::blocking_holder`] leaves to it: R25.3, R25.4.
+    pub(super) fn why_request_is_withheld(&self, address: IpAddr) -> Option<Withheld> {
+        let space = self.spaces().free_space_containing(address)?;
+        let is_refused = space.is_withheld(address) && !space.is_closed(address) && !self.is_adopting();
         is_refused.then(|| self.withheld(address))?
     }
 
     /// The lowest addresses that a command concerns and that are both held and withheld: R25.5.
-    pub fn held_though_withheld(&self, action: &Action) -> Vec<(IpAddr, Holder, Withheld)> {
+    pub fn list_held_withheld(&self, action: &Action) -> Vec<(IpAddr, Holder, Withheld)> {
         let tables = self.tables();
         let addresses: BTreeSet<IpAddr> = match action {
             Action::PutPool(put) | Action::Extended(Extended::Pool { put, .. }) => {
-                let withheld = self.spaces().pool(&put.pool).into_iter().flat_map(FreeSpace::withheld);
+                let withheld = self.spaces().free_space(&put.pool).into_iter().flat_map(FreeSpace::withheld);
                 let held = withheld.flat_map(|range| tables.grants().keys_in(range.first()..=range.last()));
-                held.take(NOTED_MAX).collect()
+                held.take(WITHHELD_NOTES_MAX).collect()
             }
             Action::PutNode(put) | Action::Extended(Extended::Node { put, .. }) => {
                 tables.node_addresses().get(&put.name).into_iter().flat_map(|row| &row.addresses).copied().collect()
@@ -53,17 +53,23 @@ impl Ledger {
             _ => BTreeSet::new(),
         };
         let held = |address| Some((address, tables.grants().get(&address)?.holder, self.withheld(address)?));
-        addresses.into_iter().filter_map(held).take(NOTED_MAX).collect()
+        addresses.into_iter().filter_map(held).take(WITHHELD_NOTES_MAX).collect()
+    }
+
+    #[doc(hidden)]
+    #[deprecated = "use `list_held_withheld`"]
+    pub fn held_though_withheld(&self, action: &Action) -> Vec<(IpAddr, Holder, Withheld)> {
+        self.list_held_withheld(action)
     }
 
     /// R25.6, R25.7
-    pub(super) fn put_pool_excluding(
+    pub(super) fn put_pool_with_exclusions(
         &mut self,
         source: &Source,
         put: &PutPool,
         exclude: &[Range],
     ) -> Result<Outcome, Rejection> {
-        at_most("exclude", exclude.len(), Extended::EXCLUDE_MAX, "ranges")?;
+        check_at_most("exclude", exclude.len(), Extended::EXCLUDE_MAX, "ranges")?;
         let revision = self.now.revision;
         let outcome = self.put_pool(source, put)?;
         if self.tables().pool_exclusions().get(&put.pool).map_or(exclude.is_empty(), |row| row.ranges == exclude) {
@@ -81,13 +87,13 @@ impl Ledger {
     }
 
     /// R25.6, R25.7
-    pub(super) fn put_node_at(
+    pub(super) fn put_node_with_addresses(
         &mut self,
         source: &Source,
         put: &PutNode,
         addresses: &[IpAddr],
     ) -> Result<Outcome, Rejection> {
-        at_most("addresses", addresses.len(), Extended::ADDRESSES_MAX, "addresses")?;
+        check_at_most("addresses", addresses.len(), Extended::ADDRESSES_MAX, "addresses")?;
         let (name, revision) = (&put.name, self.now.revision);
         let outcome = self.put_node(source, put)?;
         if self.tables().node_addresses().get(name).map_or(addresses.is_empty(), |row| row.addresses == addresses) {

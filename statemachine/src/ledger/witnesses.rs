@@ -3,20 +3,20 @@
 use super::Ledger;
 use super::agents::TEXT_MAX;
 use super::nodes::check_node_name;
-use super::refusals::at_most;
+use super::rejections::check_at_most;
 use crate::change::Event;
 use crate::outcome::{Outcome, Rejection};
 use crate::witness::{WitnessSet, Witnesses};
 
 /// R23.3
 fn check_bounds(put: &Witnesses) -> Result<(), Rejection> {
-    at_most("sets", put.sets.len(), Witnesses::SETS_MAX, "sets")?;
+    check_at_most("sets", put.sets.len(), Witnesses::SETS_MAX, "sets")?;
     for set in &put.sets {
-        at_most("members", set.members.len(), WitnessSet::MEMBERS_MAX, "members")?;
+        check_at_most("members", set.members.len(), WitnessSet::MEMBERS_MAX, "members")?;
         for member in &set.members {
             check_node_name("node", &member.node)?;
             for (field, text) in [("nodeUID", &member.node_uid), ("machine", &member.machine), ("boot", &member.boot)] {
-                at_most(field, text.len(), TEXT_MAX, "bytes")?;
+                check_at_most(field, text.len(), TEXT_MAX, "bytes")?;
             }
         }
     }

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use super::Ledger;
 use super::derived::holders::OwnerKey;
 use super::plan::Plan;
-use super::retention::Fate;
+use super::retention::RetentionAction;
 use crate::Family;
 use crate::change::{Cause, Event};
 use crate::command::Retention;
@@ -20,18 +20,18 @@ use crate::row::{OrdinalRow, Pending, ReservationRow, Retained};
 use crate::waiting::Waiting;
 
 /// Reconciling this many ordinals, or planning this many replicas, costs as much as one change: R18.3.
-const LOOKS_PER_CHANGE: u64 = 64;
+const ORDINALS_PER_BUDGET_UNIT: u64 = 64;
 
 impl Ledger {
     /// Starts to grant the missing addresses and release the unneeded ones: R18.12. `left` is the retention for a
     /// previous StatefulSet's unwanted ordinals (R6.16). Returns `false` if no budget was left, so that nothing was
     /// done: R18.7.
-    pub(super) fn begin_with_planning(&mut self, id: &StatefulSetId, left: Option<Retention>) -> bool {
+    pub(super) fn reconcile_reservation(&mut self, id: &StatefulSetId, left: Option<Retention>) -> bool {
         self.begin_work(id, true, left)
     }
 
     /// R18.13
-    pub(super) fn begin_without_planning(&mut self, id: &StatefulSetId) {
+    pub(super) fn reconcile_releases_only(&mut self, id: &StatefulSetId) {
         self.begin_work(id, false, None);
     }
 
@@ -42,50 +42,50 @@ impl Ledger {
             Some(old) => Pending { plan: old.plan || plan, next: 0, left: old.left.or(left), ..old },
             None => Pending { since: self.now.revision, plan, next: 0, left },
         };
-        self.work(id, pending)
+        self.run_reservation_work(id, pending)
     }
 
     pub(super) fn continue_work(&mut self, id: &StatefulSetId) {
         if let Some(pending) = self.tables().reservations().get(id).and_then(|row| row.pending) {
-            self.work(id, pending);
+            self.run_reservation_work(id, pending);
         }
     }
 
     /// R18.16 to R18.23.
-    fn work(&mut self, id: &StatefulSetId, mut pending: Pending) -> bool {
+    fn run_reservation_work(&mut self, id: &StatefulSetId, mut pending: Pending) -> bool {
         if !self.has_budget() {
-            self.set_pending(id, Some(pending));
+            self.set_pending_work(id, Some(pending));
             return false;
         }
         let mut waiting = None;
         let spec = self.tables().reservations().get(id).and_then(|row| row.spec.clone());
         if let Some(spec) = spec.filter(|_| pending.plan) {
-            let plan = self.plan(id, &spec, usize::try_from(self.budget_left()).unwrap_or(usize::MAX));
+            let plan = self.plan_reservation(id, &spec, usize::try_from(self.budget_left()).unwrap_or(usize::MAX));
             waiting = Some(plan.waiting.clone());
-            let is_done = self.execute(id, plan);
-            self.now.spent += u64::from(spec.replicas) / LOOKS_PER_CHANGE;
+            let is_done = self.execute_plan(id, plan);
+            self.now.budget_used += u64::from(spec.replicas) / ORDINALS_PER_BUDGET_UNIT;
             if !is_done {
-                self.set_pending(id, Some(pending));
-                self.set_waiting(id, vec![Waiting::Queued]);
+                self.set_pending_work(id, Some(pending));
+                self.set_reservation_waiting(id, vec![Waiting::Queued]);
                 return true;
             }
         }
         pending.plan = false;
         if pending.next == 0 {
-            self.free_former(id);
+            self.release_superseded_addresses(id);
         }
-        let rest = self.look_at_ordinals(id, &pending);
-        self.set_pending(id, rest);
+        let rest = self.reconcile_ordinals(id, &pending);
+        self.set_pending_work(id, rest);
         if let Some(waiting) = waiting {
-            self.set_waiting(id, waiting);
+            self.set_reservation_waiting(id, waiting);
         }
         if rest.is_none() {
-            self.end_if_empty(id);
+            self.remove_reservation_if_empty(id);
         }
         true
     }
 
-    fn set_pending(&mut self, id: &StatefulSetId, pending: Option<Pending>) {
+    fn set_pending_work(&mut self, id: &StatefulSetId, pending: Option<Pending>) {
         let row = self.tables().reservations().get(id).filter(|row| row.pending != pending).cloned();
         if let Some(row) = row {
             self.put(id.clone(), ReservationRow { pending, ..row });
@@ -93,35 +93,35 @@ impl Ledger {
     }
 
     /// Applies as much of a plan as the budget allows, but at least one step: R18.17. Returns whether it finished.
-    fn execute(&mut self, id: &StatefulSetId, plan: Plan) -> bool {
+    fn execute_plan(&mut self, id: &StatefulSetId, plan: Plan) -> bool {
         for (nth, (ordinal, address)) in plan.restored.into_iter().enumerate() {
             if nth > 0 && !self.has_budget() {
                 return false;
             }
-            self.supersede(id, ordinal, Family::of(address));
-            self.transfer(address, Holder::Ordinal { id: id.clone(), ordinal, former: false });
+            self.supersede_current_address(id, ordinal, Family::of(address));
+            self.transfer_address(address, Holder::Ordinal { id: id.clone(), ordinal, former: false });
         }
-        if !plan.given.is_empty() && !self.has_budget() {
+        if !plan.allocations.is_empty() && !self.has_budget() {
             return false;
         }
-        let now = self.affordable(id, &plan.given);
+        let now = self.count_grants_within_budget(id, &plan.allocations);
         let owner = OwnerKey::Reservation(id.clone());
-        for (_, pool, address) in &plan.given[..now] {
-            self.note(&owner, pool, *address);
+        for (_, pool, address) in &plan.allocations[..now] {
+            self.record_allocation_notes(&owner, pool, *address);
         }
-        for (ordinal, pool, address) in &plan.given[..now] {
-            self.supersede(id, *ordinal, Family::of(*address));
+        for (ordinal, pool, address) in &plan.allocations[..now] {
+            self.supersede_current_address(id, *ordinal, Family::of(*address));
             let holder = Holder::Ordinal { id: id.clone(), ordinal: *ordinal, former: false };
-            self.grant(*address, pool, holder);
+            self.grant_address(*address, pool, holder);
         }
-        now == plan.needs
+        now == plan.needed_count
     }
 
     /// Counts up to the grant that uses the last of the entry's budget.
-    fn affordable(&self, id: &StatefulSetId, given: &[(u32, PoolId, IpAddr)]) -> usize {
-        let budget = self.budget();
-        let held = self.holders().of(id);
-        let spent = given.iter().scan(self.now.spent, |spent, (ordinal, _, address)| {
+    fn count_grants_within_budget(&self, id: &StatefulSetId, given: &[(u32, PoolId, IpAddr)]) -> usize {
+        let budget = self.entry_budget();
+        let held = self.holders().reservation_holdings(id);
+        let spent = given.iter().scan(self.now.budget_used, |spent, (ordinal, _, address)| {
             let before = *spent;
             let superseded = held.is_some_and(|held| held.current(Family::of(*address)).get(*ordinal).is_some());
             *spent += 1 + u64::from(superseded);
@@ -132,54 +132,54 @@ impl Ledger {
 
     /// Reconciles the ordinals from `pending.next` on, in order and within the budget: R6.3, R18.22. Returns the
     /// remaining work.
-    fn look_at_ordinals(&mut self, id: &StatefulSetId, pending: &Pending) -> Option<Pending> {
-        let most = usize::try_from(self.budget_left().saturating_mul(LOOKS_PER_CHANGE)).unwrap_or(usize::MAX);
+    fn reconcile_ordinals(&mut self, id: &StatefulSetId, pending: &Pending) -> Option<Pending> {
+        let most = usize::try_from(self.budget_left().saturating_mul(ORDINALS_PER_BUDGET_UNIT)).unwrap_or(usize::MAX);
         let mut looked_at = 0;
         // The budget cannot last for more than `most`. The one after those is where the next entry begins.
-        for ordinal in self.some_ordinals(id, pending.next, most.saturating_add(1)) {
+        for ordinal in self.ordinals_from(id, pending.next, most.saturating_add(1)) {
             if !self.has_budget() {
                 return Some(Pending { next: ordinal, ..*pending });
             }
-            self.look_at_ordinal(id, ordinal, pending.left);
+            self.reconcile_ordinal(id, ordinal, pending.left);
             looked_at += 1;
-            self.now.spent += u64::from(looked_at % LOOKS_PER_CHANGE == 0);
+            self.now.budget_used += u64::from(looked_at % ORDINALS_PER_BUDGET_UNIT == 0);
         }
         None
     }
 
-    /// Applies [`Ledger::plan_ordinal`]. Setting `left` must not change the row's stamp: `address_used_by_pod` compares
+    /// Applies [`Ledger::plan_retention`]. Setting `left` must not change the row's stamp: `address_used_by_pod` compares
     /// it with the revisions of grants to find the address that a Pod started with.
-    fn look_at_ordinal(&mut self, id: &StatefulSetId, ordinal: u32, leaves: Option<Retention>) {
-        let Some(plan) = self.plan_ordinal(id, ordinal, leaves) else { return };
+    fn reconcile_ordinal(&mut self, id: &StatefulSetId, ordinal: u32, leaves: Option<Retention>) {
+        let Some(plan) = self.plan_retention(id, ordinal, leaves) else { return };
         let key = (id.clone(), ordinal);
         if let Some(row) = self.tables().ordinals().get(&key).filter(|row| row.left != plan.left) {
-            self.now.spent += 1;
+            self.now.budget_used += 1;
             self.put(key, OrdinalRow { left: plan.left, ..row });
         }
-        match plan.fate {
-            Fate::Free => self.free_ordinal(id, ordinal),
-            Fate::Keep(retained) => self.retain(id, ordinal, retained),
+        match plan.action {
+            RetentionAction::Free => self.free_ordinal(id, ordinal),
+            RetentionAction::Keep(retained) => self.set_retention(id, ordinal, retained),
         }
     }
 
     /// R5.12, R5.25
-    pub(super) fn supersede(&mut self, id: &StatefulSetId, ordinal: u32, family: Family) {
-        if let Some(address) = self.current(id, ordinal, family) {
-            self.transfer(address, Holder::Ordinal { id: id.clone(), ordinal, former: true });
+    pub(super) fn supersede_current_address(&mut self, id: &StatefulSetId, ordinal: u32, family: Family) {
+        if let Some(address) = self.current_address(id, ordinal, family) {
+            self.transfer_address(address, Holder::Ordinal { id: id.clone(), ordinal, former: true });
         }
     }
 
-    pub(super) fn current(&self, id: &StatefulSetId, ordinal: u32, family: Family) -> Option<IpAddr> {
-        self.holders().of(id)?.current(family).get(ordinal)
+    pub(super) fn current_address(&self, id: &StatefulSetId, ordinal: u32, family: Family) -> Option<IpAddr> {
+        self.holders().reservation_holdings(id)?.current(family).get(ordinal)
     }
 
     /// Reconciles an ordinal whose Pod was bound or unbound: R7.4, R18.6.
-    pub(super) fn work_on_ordinal(&mut self, id: &StatefulSetId, ordinal: u32) {
-        self.free_former(id);
+    pub(super) fn on_binding_changed(&mut self, id: &StatefulSetId, ordinal: u32) {
+        self.release_superseded_addresses(id);
         let pending = self.tables().reservations().get(id).and_then(|row| row.pending);
         let leaves = pending.filter(|pending| pending.next <= ordinal).and_then(|pending| pending.left);
-        self.look_at_ordinal(id, ordinal, leaves);
-        self.end_if_empty(id);
+        self.reconcile_ordinal(id, ordinal, leaves);
+        self.remove_reservation_if_empty(id);
     }
 
     fn ordinals_with_rows(&self, id: &StatefulSetId, first: u32) -> impl Iterator<Item = u32> {
@@ -187,33 +187,35 @@ impl Ledger {
     }
 
     /// The ordinals from `first` on that have an address or a row, at most `most` of them.
-    pub(super) fn some_ordinals(&self, id: &StatefulSetId, first: u32, most: usize) -> BTreeSet<u32> {
-        let mut ordinals = self.holders().of(id).map(|held| held.some_ordinals_from(first, most)).unwrap_or_default();
+    pub(super) fn ordinals_from(&self, id: &StatefulSetId, first: u32, most: usize) -> BTreeSet<u32> {
+        let mut ordinals =
+            self.holders().reservation_holdings(id).map(|held| held.ordinals_from(first, most)).unwrap_or_default();
         ordinals.extend(self.ordinals_with_rows(id, first).take(most));
         ordinals.into_iter().take(most).collect()
     }
 
     pub(super) fn has_ordinals(&self, id: &StatefulSetId) -> bool {
-        !self.some_ordinals(id, 0, 1).is_empty()
+        !self.ordinals_from(id, 0, 1).is_empty()
     }
 
     /// R6.14, R18.25
-    pub(super) fn end_if_empty(&mut self, id: &StatefulSetId) {
+    pub(super) fn remove_reservation_if_empty(&mut self, id: &StatefulSetId) {
         let ended = self.tables().reservations().get(id).is_some_and(|row| row.spec.is_none());
-        if ended && self.holders().of(id).is_none() && self.ordinals_with_rows(id, 0).next().is_none() {
+        if ended && self.holders().reservation_holdings(id).is_none() && self.ordinals_with_rows(id, 0).next().is_none()
+        {
             self.remove::<ReservationRow>(id);
         }
     }
 
     /// Releases the superseded addresses of each family and pool in which no Pod uses any: R6.1, R6.2.
-    fn free_former(&mut self, id: &StatefulSetId) {
+    fn release_superseded_addresses(&mut self, id: &StatefulSetId) {
         let Some(row) = self.tables().reservations().get(id) else { return };
         let rolls_out = row.spec.as_ref().is_some_and(|spec| !spec.rolled_out && !spec.pools.is_empty());
-        let Some(holdings) = self.holders().of(id).filter(|_| !rolls_out) else { return };
+        let Some(holdings) = self.holders().reservation_holdings(id).filter(|_| !rolls_out) else { return };
         let mut groups: BTreeMap<(Family, PoolId), (bool, BTreeSet<IpAddr>)> = BTreeMap::new();
         for family in Family::ALL {
             for (ordinal, addresses) in holdings.former(family) {
-                let used = self.used_by_pod(id, *ordinal, family);
+                let used = self.address_used_by_pod(id, *ordinal, family);
                 for address in addresses {
                     let Some(grant) = self.tables().grants().get(address) else { continue };
                     let group = groups.entry((family, grant.pool)).or_default();
@@ -225,11 +227,11 @@ impl Ledger {
         let unused = groups.into_values().filter(|(used, _)| !used);
         let gone: BTreeSet<IpAddr> = unused.flat_map(|(_, addresses)| addresses).collect();
         for address in gone {
-            self.release(address);
+            self.release_address(address);
         }
     }
 
-    fn retain(&mut self, id: &StatefulSetId, ordinal: u32, retained: Option<Retained>) {
+    fn set_retention(&mut self, id: &StatefulSetId, ordinal: u32, retained: Option<Retained>) {
         let key = (id.clone(), ordinal);
         if let Some(row) = self.tables().ordinals().get(&key).filter(|row| row.retained != retained) {
             let until = retained.map(|retained| retained.until);
@@ -240,12 +242,13 @@ impl Ledger {
 
     /// R6.10
     pub(super) fn free_ordinal(&mut self, id: &StatefulSetId, ordinal: u32) {
-        let addresses = self.holders().of(id).map(|held| held.of_ordinal(ordinal)).unwrap_or_default();
+        let addresses =
+            self.holders().reservation_holdings(id).map(|held| held.ordinal_addresses(ordinal)).unwrap_or_default();
         for address in addresses {
-            self.release(address);
+            self.release_address(address);
         }
         if self.remove::<OrdinalRow>(&(id.clone(), ordinal)).is_some() {
-            self.now.spent += 1;
+            self.now.budget_used += 1;
         }
     }
 
@@ -254,10 +257,10 @@ impl Ledger {
         self.now.cause = Cause::Deadline;
         let spec = self.tables().reservations().get(id).and_then(|row| row.spec.as_ref());
         if spec.is_some_and(|spec| spec.wanted().contains(&ordinal)) {
-            self.retain(id, ordinal, None);
+            self.set_retention(id, ordinal, None);
         } else {
             self.free_ordinal(id, ordinal);
-            self.end_if_empty(id);
+            self.remove_reservation_if_empty(id);
         }
     }
 }

@@ -51,7 +51,7 @@ impl<K: Pack + Ord + Clone, V: Pack> PackedMap<K, V> {
 
     fn entry(&self, key: &K) -> Option<&[u8]> {
         let (_, page) = self.pages.range(..=key).next_back()?;
-        search(page, &self.names, key).ok().map(|at| page.entry(at))
+        binary_search_page(page, &self.names, key).ok().map(|at| page.entry(at))
     }
 
     /// All entries, ascending.
@@ -90,7 +90,7 @@ impl<K: Pack + Ord + Clone, V: Pack> PackedMap<K, V> {
             Bound::Unbounded => None,
         };
         let (pages, mut skipped) = match first {
-            Some(((lowest, page), key)) => match (search(page, &self.names, key), from) {
+            Some(((lowest, page), key)) => match (binary_search_page(page, &self.names, key), from) {
                 (Ok(at), Bound::Excluded(_)) => (self.pages.range(lowest..), at + 1),
                 (Ok(at) | Err(at), _) => (self.pages.range(lowest..), at),
             },
@@ -116,8 +116,8 @@ impl<K: Pack + Ord + Clone, V: Pack> PackedMap<K, V> {
             Some((lowest, last)) if lowest <= key => (last, true),
             _ => (self.pages.range_mut(..=key).next_back().expect("the first page is low enough").1, false),
         };
-        let (at, old) = match search(page, &self.names, key) {
-            Ok(at) => (at, Some(take::<K, V>(page, &mut self.names, at))),
+        let (at, old) = match binary_search_page(page, &self.names, key) {
+            Ok(at) => (at, Some(take_entry::<K, V>(page, &mut self.names, at))),
             Err(at) => (at, None),
         };
         page.insert(at, &self.buffer);
@@ -133,8 +133,8 @@ impl<K: Pack + Ord + Clone, V: Pack> PackedMap<K, V> {
     /// Removes a key, and returns its value.
     pub(crate) fn remove(&mut self, key: &K) -> Option<V> {
         let (lowest, page) = self.pages.range_mut(..=key).next_back()?;
-        let at = search(page, &self.names, key).ok()?;
-        let old = take::<K, V>(page, &mut self.names, at);
+        let at = binary_search_page(page, &self.names, key).ok()?;
+        let old = take_entry::<K, V>(page, &mut self.names, at);
         self.len -= 1;
         if page.len() == 0 {
             let lowest = lowest.clone();
@@ -151,7 +151,7 @@ impl<K: Pack + Ord + Clone, V: Pack> PackedMap<K, V> {
 }
 
 /// Where a key is in a page, or else where it belongs. The last entry is tried first, for keys that ascend.
-fn search<K: Pack + Ord>(page: &Page, names: &Names, key: &K) -> Result<usize, usize> {
+fn binary_search_page<K: Pack + Ord>(page: &Page, names: &Names, key: &K) -> Result<usize, usize> {
     let (mut low, mut high) = (0, page.len());
     let mut at = high.saturating_sub(1);
     while low < high {
@@ -166,9 +166,9 @@ fn search<K: Pack + Ord>(page: &Page, names: &Names, key: &K) -> Result<usize, u
 }
 
 /// Takes an entry out of its page, and returns its value.
-fn take<K: Pack, V: Pack>(page: &mut Page, names: &mut Names, at: usize) -> V {
+fn take_entry<K: Pack, V: Pack>(page: &mut Page, names: &mut Names, at: usize) -> V {
     let mut read = Vec::new();
-    let (_, value) = Unpacker::new(page.entry(at), names).noting_names(&mut read).take::<(K, V)>();
+    let (_, value) = Unpacker::new(page.entry(at), names).recording_name_ids(&mut read).take::<(K, V)>();
     for number in read {
         names.release(number);
     }
@@ -208,7 +208,7 @@ impl<T: Pack + Ord + Clone> PackedSet<T> {
     }
 
     /// The values from this one on, ascending.
-    pub(crate) fn starting_at(&self, first: &T) -> impl Iterator<Item = T> + use<'_, T> {
+    pub(crate) fn iter_from(&self, first: &T) -> impl Iterator<Item = T> + use<'_, T> {
         self.0.entries(Bound::Included(first)).map(|mut entry| entry.take())
     }
 

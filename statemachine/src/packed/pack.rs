@@ -55,7 +55,7 @@ impl<'a> Unpacker<'a> {
         Unpacker { bytes, names, read: None }
     }
 
-    pub(super) fn noting_names(self, read: &'a mut Vec<usize>) -> Unpacker<'a> {
+    pub(super) fn recording_name_ids(self, read: &'a mut Vec<usize>) -> Unpacker<'a> {
         Unpacker { read: Some(read), ..self }
     }
 
@@ -64,7 +64,7 @@ impl<'a> Unpacker<'a> {
         T::unpack(self)
     }
 
-    fn octets<const N: usize>(&mut self) -> [u8; N] {
+    fn take_octets<const N: usize>(&mut self) -> [u8; N] {
         let (octets, rest) = self.bytes.split_first_chunk().expect("they were packed");
         self.bytes = rest;
         *octets
@@ -212,7 +212,7 @@ impl Pack for IpAddr {
     }
 
     fn unpack(from: &mut Unpacker<'_>) -> IpAddr {
-        if from.take() { from.octets::<4>().into() } else { from.octets::<16>().into() }
+        if from.take() { from.take_octets::<4>().into() } else { from.take_octets::<16>().into() }
     }
 }
 

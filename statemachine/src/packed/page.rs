@@ -32,15 +32,15 @@ impl Page {
         self.bytes.extend_from_slice(entry);
         self.bytes.copy_within(start..end, start + entry.len());
         self.bytes[start..start + entry.len()].copy_from_slice(entry);
-        self.ends.insert(at, offset(start));
-        let length = offset(entry.len());
+        self.ends.insert(at, to_u32_offset(start));
+        let length = to_u32_offset(entry.len());
         self.ends[at..].iter_mut().for_each(|end| *end += length);
     }
 
     pub(super) fn remove(&mut self, at: usize) {
         let (start, end) = (self.start(at), self.ends.remove(at) as usize);
         self.bytes.drain(start..end);
-        let length = offset(end - start);
+        let length = to_u32_offset(end - start);
         self.ends[at..].iter_mut().for_each(|end| *end -= length);
         if self.bytes.len() < self.bytes.capacity() / 2 {
             self.shrink();
@@ -50,7 +50,7 @@ impl Page {
     /// Takes the entries from `at` on into a page of their own.
     pub(super) fn split_off(&mut self, at: usize) -> Page {
         let start = self.start(at);
-        let ends = self.ends.drain(at..).map(|end| end - offset(start)).collect();
+        let ends = self.ends.drain(at..).map(|end| end - to_u32_offset(start)).collect();
         let behind = Page { bytes: self.bytes.split_off(start), ends };
         self.shrink();
         behind
@@ -62,6 +62,6 @@ impl Page {
     }
 }
 
-fn offset(bytes: usize) -> u32 {
+fn to_u32_offset(bytes: usize) -> u32 {
     u32::try_from(bytes).expect("requests bound the size of an entry")
 }

@@ -2,13 +2,13 @@ use std::collections::BTreeSet;
 
 use proptest::prelude::*;
 
-use super::{FULL, Node, RunSet};
+use super::{NODE_CAPACITY, Node, RunSet};
 
 impl RunSet {
     /// Checks the tree's own rules, and returns its depth.
     fn check(&self) -> usize {
         fn walk(node: &Node, is_root: bool) -> usize {
-            assert!(node.len() <= FULL);
+            assert!(node.len() <= NODE_CAPACITY);
             match node {
                 Node::Leaf(runs) => {
                     assert!(is_root || !runs.is_empty());

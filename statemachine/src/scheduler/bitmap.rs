@@ -42,7 +42,7 @@ impl Bitmap {
     }
 
     /// The lowest number in the set that is at least `from`.
-    pub fn next(&self, from: usize) -> Option<usize> {
+    pub fn next_set_bit(&self, from: usize) -> Option<usize> {
         let mut at = from;
         for (height, layer) in self.layers.iter().enumerate() {
             let index = at / WORD;
@@ -67,30 +67,30 @@ mod tests {
     #[test]
     fn finds_the_next_across_layers() {
         let mut bits = Bitmap::new(300_000);
-        assert_eq!(bits.next(0), None);
+        assert_eq!(bits.next_set_bit(0), None);
         for bit in [0, 63, 64, 4_095, 4_096, 262_143, 262_144, 299_999] {
             bits.set(bit);
         }
-        assert_eq!(bits.next(0), Some(0));
-        assert_eq!(bits.next(1), Some(63));
-        assert_eq!(bits.next(65), Some(4_095));
-        assert_eq!(bits.next(4_097), Some(262_143));
-        assert_eq!(bits.next(262_145), Some(299_999));
+        assert_eq!(bits.next_set_bit(0), Some(0));
+        assert_eq!(bits.next_set_bit(1), Some(63));
+        assert_eq!(bits.next_set_bit(65), Some(4_095));
+        assert_eq!(bits.next_set_bit(4_097), Some(262_143));
+        assert_eq!(bits.next_set_bit(262_145), Some(299_999));
         bits.clear(262_143);
         bits.clear(4_096);
-        assert_eq!(bits.next(4_096), Some(262_144));
+        assert_eq!(bits.next_set_bit(4_096), Some(262_144));
         bits.clear(299_999);
-        assert_eq!(bits.next(262_145), None);
-        assert_eq!(bits.next(10_000_000), None);
+        assert_eq!(bits.next_set_bit(262_145), None);
+        assert_eq!(bits.next_set_bit(10_000_000), None);
     }
 
     #[test]
     fn one_word_is_enough() {
         let mut bits = Bitmap::new(1);
         bits.set(0);
-        assert_eq!(bits.next(0), Some(0));
-        assert_eq!(bits.next(1), None);
+        assert_eq!(bits.next_set_bit(0), Some(0));
+        assert_eq!(bits.next_set_bit(1), None);
         bits.clear(0);
-        assert_eq!(bits.next(0), None);
+        assert_eq!(bits.next_set_bit(0), None);
     }
 }

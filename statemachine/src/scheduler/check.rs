@@ -10,7 +10,7 @@ impl Scheduler {
     /// after a placement pass it also checks that every placement is valid, and that no unassigned address could have a
     /// Node.
     pub fn check(&self) -> Vec<String> {
-        let mut wrong = self.check_links();
+        let mut wrong = self.check_address_indexes();
         for (id, ring) in self.rings.iter() {
             wrong.extend(ring.check(&self.nodes, |node| node.capacity(self.default_capacity)));
             let pools = self.pools.iter().filter(|(_, pool)| pool.ring == Some(id)).count();
@@ -23,11 +23,11 @@ impl Scheduler {
                 wrong.push(format!("a ring counts {} pools and has {pools}", ring.pools));
             }
         }
-        self.check_seats(&mut wrong);
+        self.check_ring_memberships(&mut wrong);
         self.check_exclusions(&mut wrong);
         let is_placed = match self.policy {
-            Policy::ConsistentHash => !self.stale,
-            _ => self.dirty.is_empty() && self.awake.is_empty(),
+            Policy::ConsistentHash => !self.needs_recompute,
+            _ => self.dirty_nodes.is_empty() && self.pending_rings.is_empty(),
         };
         if is_placed {
             self.check_placements(&mut wrong);
@@ -36,11 +36,11 @@ impl Scheduler {
     }
 
     /// Checks that each address is in the lists in which it should be, and that these have no others.
-    fn check_links(&self) -> Vec<String> {
+    fn check_address_indexes(&self) -> Vec<String> {
         let mut wrong = Vec::new();
         for (id, address) in self.addresses.iter() {
             let ip = address.order.ip;
-            let listed = address.node.is_none_or(|node| self.nodes[node].on.get(address.slot) == Some(&id))
+            let listed = address.node.is_none_or(|node| self.nodes[node].hosted.get(address.slot) == Some(&id))
                 && self.pools[address.pool].addresses.get(address.pool_slot) == Some(&id)
                 && self.egresses[address.egress].addresses.contains(&id)
                 && self.order.get(&address.order) == Some(&id)
@@ -51,22 +51,22 @@ impl Scheduler {
             if address.pinned && (address.node.is_none() || self.policy == Policy::ConsistentHash) {
                 wrong.push(format!("{ip} is pinned to nothing"));
             }
-            let homeless = match self.ring_of(id) {
-                Some(ring) => &self.rings[ring].homeless,
+            let unassigned = match self.ring_of(id) {
+                Some(ring) => &self.rings[ring].unassigned,
                 None => &self.unpooled,
             };
-            if homeless.contains_key(&address.order) != address.node.is_none() {
+            if unassigned.contains_key(&address.order) != address.node.is_none() {
                 wrong.push(format!("the list of unassigned addresses is wrong about {ip}"));
             }
         }
         let of = |lists: &mut dyn Iterator<Item = usize>| lists.sum::<usize>();
         let placed = self.addresses.iter().filter(|(_, address)| address.node.is_some()).count();
         for (what, count, expected) in [
-            ("Nodes", of(&mut self.nodes.iter().map(|(_, node)| node.on.len())), placed),
+            ("Nodes", of(&mut self.nodes.iter().map(|(_, node)| node.hosted.len())), placed),
             ("pools", of(&mut self.pools.iter().map(|(_, pool)| pool.addresses.len())), self.addresses.len()),
             ("Egresses", of(&mut self.egresses.iter().map(|(_, e)| e.addresses.len())), self.addresses.len()),
             ("the order", self.order.len(), self.addresses.len()),
-            ("the unassigned", self.homeless_count(), self.addresses.len() - placed),
+            ("the unassigned", self.unassigned_count(), self.addresses.len() - placed),
         ] {
             if count != expected {
                 wrong.push(format!("{what} list {count} addresses of {expected}"));
@@ -75,14 +75,14 @@ impl Scheduler {
         wrong
     }
 
-    fn check_seats(&self, wrong: &mut Vec<String>) {
+    fn check_ring_memberships(&self, wrong: &mut Vec<String>) {
         for (_, node) in self.nodes.iter() {
             let seats: BTreeSet<u32> = node.seats.iter().map(|seat| seat.ring).collect();
-            let fits = self.rings.iter().filter(|(_, ring)| node.fits(&ring.key));
+            let fits = self.rings.iter().filter(|(_, ring)| node.belongs_in_ring(&ring.key));
             if !seats.iter().copied().eq(fits.map(|(id, _)| id)) || seats.len() != node.seats.len() {
                 wrong.push(format!("{} is not in the rings where it belongs", node.name));
             }
-            if node.input.is_none() && node.on.is_empty() {
+            if node.input.is_none() && node.hosted.is_empty() {
                 wrong.push(format!("{} is deleted but still indexed", node.name));
             }
         }
@@ -112,13 +112,13 @@ impl Scheduler {
             }
         }
         for (id, address) in self.addresses.iter() {
-            if let Some(why) = address.node.and_then(|node| self.impossible(id, node)) {
+            if let Some(why) = address.node.and_then(|node| self.eviction_reason(id, node)) {
                 wrong.push(format!("{} is on an ineligible Node: {why:?}", address.order.ip));
             }
         }
         for (_, ring) in self.rings.iter() {
-            if ring.has_room() && !ring.homeless.is_empty() {
-                wrong.push(format!("{} addresses have no Node and could have one", ring.homeless.len()));
+            if ring.has_room() && !ring.unassigned.is_empty() {
+                wrong.push(format!("{} addresses have no Node and could have one", ring.unassigned.len()));
             }
         }
     }

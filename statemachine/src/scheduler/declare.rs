@@ -7,9 +7,9 @@ use std::net::IpAddr;
 
 use super::Scheduler;
 use super::address::{Address, AddressInput, Egress, Order, Pool};
-use super::circle;
-use super::node::{LARGEST_CAPACITY, Node, NodeInput, RingKey, Seat};
+use super::node::{LARGEST_CAPACITY, Node, NodeInput, RingKey, RingMembership};
 use super::ring::Ring;
+use super::ring_points;
 use crate::Name;
 use crate::command::Selector;
 use crate::settings::Policy;
@@ -19,11 +19,11 @@ impl Scheduler {
     /// one, in order.
     pub fn set_policy(&mut self, policy: Policy) -> Vec<IpAddr> {
         self.policy = policy;
-        self.stale = true;
+        self.needs_recompute = true;
         if policy != Policy::ConsistentHash {
             // The last recomputation may have left something to do.
-            self.dirty.extend(self.nodes.iter().map(|(id, _)| id));
-            self.awake.extend(self.rings.iter().map(|(id, _)| id));
+            self.dirty_nodes.extend(self.nodes.iter().map(|(id, _)| id));
+            self.pending_rings.extend(self.rings.iter().map(|(id, _)| id));
             return Vec::new();
         }
         let mut unpinned = Vec::new();
@@ -43,12 +43,12 @@ impl Scheduler {
             return;
         }
         self.default_capacity = capacity;
-        self.stale = true;
+        self.needs_recompute = true;
         let by_default = |node: &Node| node.input.as_ref().is_some_and(|input| input.capacity.is_none());
         let nodes: Vec<u32> = self.nodes.iter().filter(|(_, node)| by_default(node)).map(|(id, _)| id).collect();
         for node in nodes {
-            self.load_changed(node);
-            self.mark_overloaded(node);
+            self.update_ring_loads(node);
+            self.mark_dirty_if_overloaded(node);
         }
     }
 
@@ -58,38 +58,38 @@ impl Scheduler {
         let over = |ring: &Ring| ring.is_disrupted(before) && !ring.is_disrupted(share);
         let rings: Vec<u32> = self.rings.iter().filter(|(_, ring)| over(ring)).map(|(id, _)| id).collect();
         for ring in rings {
-            self.look_at_unready(ring);
+            self.mark_unready_nodes_dirty(ring);
         }
     }
 
     /// Marks the ring's unready Nodes, because placements no longer stay on them.
-    fn look_at_unready(&mut self, ring: u32) {
-        let unready = |node: &Node| node.unready_in.contains(&ring) && !node.on.is_empty();
-        self.dirty.extend(self.nodes.iter().filter(|(_, node)| unready(node)).map(|(id, _)| id));
+    fn mark_unready_nodes_dirty(&mut self, ring: u32) {
+        let unready = |node: &Node| node.unready_in.contains(&ring) && !node.hosted.is_empty();
+        self.dirty_nodes.extend(self.nodes.iter().filter(|(_, node)| unready(node)).map(|(id, _)| id));
     }
 
     /// Declares a Node.
     pub fn put_node(&mut self, name: &Name, input: NodeInput) {
         let input = NodeInput { capacity: input.capacity.map(|own| own.min(LARGEST_CAPACITY)), ..input };
-        let id = self.node_id(name);
+        let id = self.intern_node(name);
         if self.nodes[id].input.as_ref() != Some(&input) {
-            self.set_input(id, Some(input));
+            self.set_node_input(id, Some(input));
         }
     }
 
     /// Removes a Node.
     pub fn remove_node(&mut self, name: &str) {
         let Some(&id) = self.node_ids.get(name) else { return };
-        self.set_input(id, None);
-        self.forget_if_gone(id);
+        self.set_node_input(id, None);
+        self.remove_node_if_unused(id);
     }
 
     /// Replaces what is declared of a Node. A pool gets its own ring with its first exclusion, and loses it with its last.
-    fn set_input(&mut self, id: u32, input: Option<NodeInput>) {
+    fn set_node_input(&mut self, id: u32, input: Option<NodeInput>) {
         let now = input.as_ref().map(|input| input.excluded.clone()).unwrap_or_default();
         let before =
             std::mem::replace(&mut self.nodes[id].input, input).map(|input| input.excluded).unwrap_or_default();
-        self.node_changed(id);
+        self.update_ring_memberships(id);
         for pool in now.symmetric_difference(&before) {
             let count = self.exclusions.remove(pool).unwrap_or(0);
             let count = if now.contains(pool) { count + 1 } else { count - 1 };
@@ -105,34 +105,34 @@ impl Scheduler {
 
     /// Declares a pool with its selector.
     pub fn put_pool(&mut self, name: &Name, selector: &Selector) {
-        let pool = self.pool_id(name);
+        let pool = self.intern_pool(name);
         let key = self.ring_key(name, selector);
         if self.pools[pool].ring.is_some_and(|ring| self.rings[ring].key == key) {
             return;
         }
-        let ring = self.ring_id(&key);
-        self.move_pool(pool, Some(ring));
+        let ring = self.intern_ring(&key);
+        self.set_pool_ring(pool, Some(ring));
     }
 
     /// Removes a pool.
     pub fn remove_pool(&mut self, name: &str) {
         let Some(&pool) = self.pool_ids.get(name) else { return };
-        self.move_pool(pool, None);
-        self.forget_if_unused(pool);
+        self.set_pool_ring(pool, None);
+        self.remove_pool_if_unused(pool);
     }
 
     /// Declares a granted address, and where it is. For an address that is known already everything is replaced, its
     /// placement included.
     pub fn put_address(&mut self, ip: IpAddr, input: AddressInput) {
         self.remove_address(ip);
-        self.stale = true;
+        self.needs_recompute = true;
         let (created, position) = input.order;
         let order = Order { created, position, ip };
-        let pool = self.pool_id(&input.pool);
-        let egress = self.egress_id(&input.egress);
+        let pool = self.intern_pool(&input.pool);
+        let egress = self.intern_egress(&input.egress);
         let id = self.addresses.insert(Address {
             order: order.clone(),
-            key: circle::hash(&ip.to_string()),
+            key: ring_points::hash(&ip.to_string()),
             egress,
             pool,
             pool_slot: self.pools[pool].addresses.len(),
@@ -144,37 +144,37 @@ impl Scheduler {
         self.order.insert(order, id);
         self.pools[pool].addresses.push(id);
         self.egresses[egress].addresses.push(id);
-        let Some((node, pinned)) = input.at else { return self.make_homeless(id) };
-        let node = self.node_id(&node);
-        self.attach(id, node);
+        let Some((node, pinned)) = input.at else { return self.mark_unassigned(id) };
+        let node = self.intern_node(&node);
+        self.add_to_node(id, node);
         self.addresses[id].pinned = pinned && self.policy != Policy::ConsistentHash;
-        if !self.ring_of(id).is_some_and(|ring| self.nodes[node].sits_in(ring)) {
-            self.dirty.insert(node);
+        if !self.ring_of(id).is_some_and(|ring| self.nodes[node].is_in_ring(ring)) {
+            self.dirty_nodes.insert(node);
         }
-        self.mark_overloaded(node);
+        self.mark_dirty_if_overloaded(node);
     }
 
     /// Puts a known address on a Node, pinned or not, or on none.
     pub fn set_placement(&mut self, ip: IpAddr, at: Option<(&Name, bool)>) {
         let Some(&id) = self.address_ids.get(&ip) else { return };
         let before = self.addresses[id].node;
-        let to = at.map(|(name, _)| self.node_id(name));
+        let to = at.map(|(name, _)| self.intern_node(name));
         if before != to {
-            self.stale = true;
-            match (self.detach(id), to) {
-                (Some(_), None) => self.make_homeless(id),
-                (Some(_), Some(to)) => self.attach(id, to),
-                (None, Some(to)) => self.put_on(id, to),
+            self.needs_recompute = true;
+            match (self.remove_from_node(id), to) {
+                (Some(_), None) => self.mark_unassigned(id),
+                (Some(_), Some(to)) => self.add_to_node(id, to),
+                (None, Some(to)) => self.assign(id, to),
                 (None, None) => {}
             }
             if let Some(to) = to {
-                if !self.ring_of(id).is_some_and(|ring| self.nodes[to].sits_in(ring)) {
-                    self.dirty.insert(to);
+                if !self.ring_of(id).is_some_and(|ring| self.nodes[to].is_in_ring(ring)) {
+                    self.dirty_nodes.insert(to);
                 }
-                self.mark_overloaded(to);
+                self.mark_dirty_if_overloaded(to);
             }
             if let Some(node) = before {
-                self.forget_if_gone(node);
+                self.remove_node_if_unused(node);
             }
         }
         self.addresses[id].pinned = at.is_some_and(|(_, pinned)| pinned);
@@ -183,13 +183,13 @@ impl Scheduler {
     /// Removes an address. Returns the Node that hosted it.
     pub fn remove_address(&mut self, ip: IpAddr) -> Option<Name> {
         let id = self.address_ids.remove(&ip)?;
-        self.stale = true;
-        let node = self.detach(id);
+        self.needs_recompute = true;
+        let node = self.remove_from_node(id);
         let address = self.addresses.remove(id);
         self.order.remove(&address.order);
         if node.is_none() {
             match self.pools[address.pool].ring {
-                Some(ring) => self.rings[ring].homeless.remove(&address.order),
+                Some(ring) => self.rings[ring].unassigned.remove(&address.order),
                 None => self.unpooled.remove(&address.order),
             };
         }
@@ -198,7 +198,7 @@ impl Scheduler {
         if let Some(moved) = of_pool.get(address.pool_slot) {
             self.addresses[*moved].pool_slot = address.pool_slot;
         }
-        self.forget_if_unused(address.pool);
+        self.remove_pool_if_unused(address.pool);
         let siblings = &mut self.egresses[address.egress].addresses;
         siblings.retain(|other| *other != id);
         if siblings.is_empty() {
@@ -207,13 +207,13 @@ impl Scheduler {
         }
         let node = node?;
         let name = self.nodes[node].name.clone();
-        self.forget_if_gone(node);
+        self.remove_node_if_unused(node);
         Some(name)
     }
 
     /// Puts a Node into the rings to which it belongs now, and takes it out of the others.
-    pub(super) fn node_changed(&mut self, id: u32) {
-        self.stale = true;
+    pub(super) fn update_ring_memberships(&mut self, id: u32) {
+        self.needs_recompute = true;
         let mut recovered = Vec::new();
         for (ring_id, ring) in self.rings.iter_mut() {
             let was_disrupted = ring.is_disrupted(self.unready_share);
@@ -229,69 +229,69 @@ impl Scheduler {
                 }
                 _ => {}
             }
-            let fits = self.nodes[id].fits(&ring.key);
+            let fits = self.nodes[id].belongs_in_ring(&ring.key);
             let at = self.nodes[id].seats.iter().position(|seat| seat.ring == ring_id);
             match at {
                 None if fits => {
                     let room = self.nodes[id].load() < self.nodes[id].capacity(self.default_capacity);
-                    let seat = ring.join(id, &self.nodes, room);
-                    self.nodes[id].seats.push(Seat { ring: ring_id, seat });
+                    let seat = ring.add_node(id, &self.nodes, room);
+                    self.nodes[id].seats.push(RingMembership { ring: ring_id, seat });
                 }
                 Some(at) if !fits => {
                     let seat = self.nodes[id].seats.swap_remove(at);
-                    ring.leave(seat.seat, &self.nodes[id].points);
+                    ring.remove_node(seat.seat, &self.nodes[id].points);
                 }
                 _ => {}
             }
             // That can also be so where the Node left: a point that it shared may be the first one that another Node
             // owns.
-            if ring.has_room() && !ring.homeless.is_empty() {
-                self.awake.insert(ring_id);
+            if ring.has_room() && !ring.unassigned.is_empty() {
+                self.pending_rings.insert(ring_id);
             }
             if was_disrupted && !ring.is_disrupted(self.unready_share) {
                 recovered.push(ring_id);
             }
         }
         for ring in recovered {
-            self.look_at_unready(ring);
+            self.mark_unready_nodes_dirty(ring);
         }
-        self.load_changed(id);
-        if !self.nodes[id].on.is_empty() {
-            self.dirty.insert(id);
+        self.update_ring_loads(id);
+        if !self.nodes[id].hosted.is_empty() {
+            self.dirty_nodes.insert(id);
         }
     }
 
-    fn mark_overloaded(&mut self, id: u32) {
+    fn mark_dirty_if_overloaded(&mut self, id: u32) {
         let node = &self.nodes[id];
         if node.load() > node.capacity(self.default_capacity) {
-            self.dirty.insert(id);
+            self.dirty_nodes.insert(id);
         }
     }
 
-    fn move_pool(&mut self, id: u32, ring: Option<u32>) {
-        self.stale = true;
+    fn set_pool_ring(&mut self, id: u32, ring: Option<u32>) {
+        self.needs_recompute = true;
         let former = std::mem::replace(&mut self.pools[id].ring, ring);
         if let Some(ring) = ring {
             self.rings[ring].pools += 1;
         }
         for address in self.pools[id].addresses.clone() {
             let order = &self.addresses[address].order;
-            let homeless = match former {
-                Some(ring) => self.rings[ring].homeless.remove(order),
+            let unassigned = match former {
+                Some(ring) => self.rings[ring].unassigned.remove(order),
                 None => self.unpooled.remove(order),
             };
-            if homeless.is_some() {
-                self.make_homeless(address);
+            if unassigned.is_some() {
+                self.mark_unassigned(address);
             }
-            self.dirty.extend(self.addresses[address].node);
+            self.dirty_nodes.extend(self.addresses[address].node);
         }
         if let Some(former) = former {
             self.rings[former].pools -= 1;
-            self.forget_ring_if_unused(former);
+            self.remove_ring_if_unused(former);
         }
     }
 
-    fn node_id(&mut self, name: &Name) -> u32 {
+    fn intern_node(&mut self, name: &Name) -> u32 {
         if let Some(id) = self.node_ids.get(name) {
             return *id;
         }
@@ -300,7 +300,7 @@ impl Scheduler {
         id
     }
 
-    fn pool_id(&mut self, name: &Name) -> u32 {
+    fn intern_pool(&mut self, name: &Name) -> u32 {
         if let Some(id) = self.pool_ids.get(name) {
             return *id;
         }
@@ -309,7 +309,7 @@ impl Scheduler {
         id
     }
 
-    fn egress_id(&mut self, name: &Name) -> u32 {
+    fn intern_egress(&mut self, name: &Name) -> u32 {
         if let Some(id) = self.egress_ids.get(name) {
             return *id;
         }
@@ -318,17 +318,18 @@ impl Scheduler {
         id
     }
 
-    fn ring_id(&mut self, key: &RingKey) -> u32 {
+    fn intern_ring(&mut self, key: &RingKey) -> u32 {
         if let Some(id) = self.ring_ids.get(key) {
             return *id;
         }
         let id = self.rings.insert(Ring::new(key.clone()));
         self.ring_ids.insert(key.clone(), id);
-        let members: Vec<u32> = self.nodes.iter().filter(|(_, node)| node.fits(key)).map(|(id, _)| id).collect();
+        let members: Vec<u32> =
+            self.nodes.iter().filter(|(_, node)| node.belongs_in_ring(key)).map(|(id, _)| id).collect();
         for node in members {
             let room = self.nodes[node].load() < self.nodes[node].capacity(self.default_capacity);
-            let seat = self.rings[id].join(node, &self.nodes, room);
-            self.nodes[node].seats.push(Seat { ring: id, seat });
+            let seat = self.rings[id].add_node(node, &self.nodes, room);
+            self.nodes[node].seats.push(RingMembership { ring: id, seat });
         }
         for (_, node) in self.nodes.iter_mut().filter(|(_, node)| node.is_unready_for(key)) {
             node.unready_in.push(id);
@@ -337,16 +338,16 @@ impl Scheduler {
         id
     }
 
-    pub(super) fn forget_if_gone(&mut self, id: u32) {
+    pub(super) fn remove_node_if_unused(&mut self, id: u32) {
         let node = &self.nodes[id];
-        if node.input.is_none() && node.on.is_empty() {
+        if node.input.is_none() && node.hosted.is_empty() {
             self.node_ids.remove(&node.name);
             self.nodes.remove(id);
-            self.dirty.remove(&id);
+            self.dirty_nodes.remove(&id);
         }
     }
 
-    fn forget_if_unused(&mut self, id: u32) {
+    fn remove_pool_if_unused(&mut self, id: u32) {
         let pool = &self.pools[id];
         if pool.ring.is_none() && pool.addresses.is_empty() {
             self.pool_ids.remove(&pool.name);
@@ -354,13 +355,13 @@ impl Scheduler {
         }
     }
 
-    fn forget_ring_if_unused(&mut self, id: u32) {
+    fn remove_ring_if_unused(&mut self, id: u32) {
         if self.rings[id].pools > 0 {
             return;
         }
         let ring = self.rings.remove(id);
         self.ring_ids.remove(&ring.key);
-        self.awake.remove(&id);
+        self.pending_rings.remove(&id);
         for (_, node) in self.nodes.iter_mut() {
             node.seats.retain(|seat| seat.ring != id);
             node.unready_in.retain(|ring| *ring != id);

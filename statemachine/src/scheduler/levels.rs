@@ -8,13 +8,13 @@ const LEVELS: usize = 256;
 pub(super) struct Levels {
     lists: Vec<Vec<u32>>,
     /// A bit for each list that is not empty.
-    used: [u64; LEVELS / 64],
+    occupied: [u64; LEVELS / 64],
     len: usize,
 }
 
 impl Levels {
     pub fn new() -> Levels {
-        Levels { lists: vec![Vec::new(); LEVELS], used: [0; LEVELS / 64], len: 0 }
+        Levels { lists: vec![Vec::new(); LEVELS], occupied: [0; LEVELS / 64], len: 0 }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -30,7 +30,7 @@ impl Levels {
     pub fn insert(&mut self, level: u32, member: u32) -> usize {
         let list = &mut self.lists[level as usize];
         list.push(member);
-        self.used[level as usize / 64] |= 1 << (level % 64);
+        self.occupied[level as usize / 64] |= 1 << (level % 64);
         self.len += 1;
         list.len() - 1
     }
@@ -40,20 +40,20 @@ impl Levels {
         let list = &mut self.lists[level as usize];
         list.swap_remove(slot);
         if list.is_empty() {
-            self.used[level as usize / 64] &= !(1 << (level % 64));
+            self.occupied[level as usize / 64] &= !(1 << (level % 64));
         }
         self.len -= 1;
         list.get(slot).copied()
     }
 
     /// The members at a level, in an order that must not be visible outside.
-    pub fn at(&self, level: u32) -> &[u32] {
+    pub fn members_at(&self, level: u32) -> &[u32] {
         &self.lists[level as usize]
     }
 
     /// The levels that have members, ascending.
-    pub fn used(&self) -> impl Iterator<Item = u32> {
-        (0..).step_by(64).zip(self.used).flat_map(|(base, word)| {
+    pub fn occupied(&self) -> impl Iterator<Item = u32> {
+        (0..).step_by(64).zip(self.occupied).flat_map(|(base, word)| {
             std::iter::successors(Some(word), |rest| Some(rest & rest.wrapping_sub(1)))
                 .take_while(|rest| *rest != 0)
                 .map(move |rest| base + rest.trailing_zeros())
@@ -71,11 +71,11 @@ mod tests {
         for (level, member) in [(254, 1), (0, 2), (64, 3), (63, 4), (64, 5)] {
             levels.insert(level, member);
         }
-        assert_eq!(levels.used().collect::<Vec<_>>(), [0, 63, 64, 254]);
+        assert_eq!(levels.occupied().collect::<Vec<_>>(), [0, 63, 64, 254]);
         assert_eq!(levels.remove(64, 0), Some(5));
         assert_eq!(levels.remove(64, 0), None);
         assert_eq!(levels.remove(0, 0), None);
-        assert_eq!(levels.used().collect::<Vec<_>>(), [63, 254]);
+        assert_eq!(levels.occupied().collect::<Vec<_>>(), [63, 254]);
         assert_eq!(levels.len(), 2);
     }
 }

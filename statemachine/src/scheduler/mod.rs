@@ -14,7 +14,6 @@
 mod address;
 mod bitmap;
 mod check;
-mod circle;
 mod decision;
 mod declare;
 mod explanation;
@@ -24,6 +23,7 @@ mod operate;
 mod place;
 mod recompute;
 mod ring;
+mod ring_points;
 mod slab;
 mod zones;
 
@@ -75,11 +75,11 @@ pub struct Scheduler {
     /// Addresses without a Node whose pool is not declared.
     unpooled: BTreeMap<Order, u32>,
     /// Nodes on which a placement may have become impossible since the last placement pass.
-    dirty: BTreeSet<u32>,
+    dirty_nodes: BTreeSet<u32>,
     /// Rings that may have both spare capacity and unassigned addresses.
-    awake: BTreeSet<u32>,
+    pending_rings: BTreeSet<u32>,
     /// Whether anything changed since the last recomputation.
-    stale: bool,
+    needs_recompute: bool,
 }
 
 impl Default for Scheduler {
@@ -112,9 +112,9 @@ impl Scheduler {
             address_ids: Lookup::default(),
             order: BTreeMap::new(),
             unpooled: BTreeMap::new(),
-            dirty: BTreeSet::new(),
-            awake: BTreeSet::new(),
-            stale: true,
+            dirty_nodes: BTreeSet::new(),
+            pending_rings: BTreeSet::new(),
+            needs_recompute: true,
         }
     }
 
@@ -170,25 +170,37 @@ impl Scheduler {
     /// The addresses that a Node hosts, in order.
     pub fn addresses_on(&self, node: &str) -> Vec<IpAddr> {
         let Some(id) = self.node_ids.get(node) else { return Vec::new() };
-        self.carried(*id).into_iter().map(|address| self.addresses[address].order.ip).collect()
+        self.hosted_address_ids(*id).into_iter().map(|address| self.addresses[address].order.ip).collect()
     }
 
     /// All addresses without a Node, in order.
-    pub fn homeless(&self) -> Vec<IpAddr> {
-        let rings = self.rings.iter().map(|(_, ring)| &ring.homeless);
+    pub fn unassigned(&self) -> Vec<IpAddr> {
+        let rings = self.rings.iter().map(|(_, ring)| &ring.unassigned);
         let mut homeless: Vec<&Order> = rings.chain([&self.unpooled]).flat_map(BTreeMap::keys).collect();
         homeless.sort_unstable();
         homeless.into_iter().map(|order| order.ip).collect()
     }
 
+    #[doc(hidden)]
+    #[deprecated = "use `unassigned`"]
+    pub fn homeless(&self) -> Vec<IpAddr> {
+        self.unassigned()
+    }
+
     /// How many addresses have no Node.
+    pub fn unassigned_count(&self) -> usize {
+        self.rings.iter().map(|(_, ring)| ring.unassigned.len()).sum::<usize>() + self.unpooled.len()
+    }
+
+    #[doc(hidden)]
+    #[deprecated = "use `unassigned_count`"]
     pub fn homeless_count(&self) -> usize {
-        self.rings.iter().map(|(_, ring)| ring.homeless.len()).sum::<usize>() + self.unpooled.len()
+        self.unassigned_count()
     }
 
     /// The ids of the addresses on a Node, in order.
-    fn carried(&self, node: u32) -> Vec<u32> {
-        let mut carried = self.nodes[node].on.clone();
+    fn hosted_address_ids(&self, node: u32) -> Vec<u32> {
+        let mut carried = self.nodes[node].hosted.clone();
         carried.sort_unstable_by(|a, b| self.addresses[*a].order.cmp(&self.addresses[*b].order));
         carried
     }
@@ -214,80 +226,84 @@ impl Scheduler {
     }
 
     /// The Node to which an address without one goes: R11.13, R11.14, R11.16, R11.43, R11.45.
-    fn choose(&self, address: u32) -> Option<u32> {
+    fn choose_node(&self, address: u32) -> Option<u32> {
         let mut lists = self.list_skipped_zones(address).into_iter().chain([Vec::new()]);
-        lists.find_map(|zones| self.choose_outside(address, &zones, self.policy))
+        lists.find_map(|zones| self.choose_node_outside_zones(address, &zones, self.policy))
     }
 
     /// Prefers Nodes without a sibling.
-    fn choose_outside(&self, address: u32, zones: &[Option<&Name>], policy: Policy) -> Option<u32> {
+    fn choose_node_outside_zones(&self, address: u32, zones: &[Option<&Name>], policy: Policy) -> Option<u32> {
         let ring = &self.rings[self.ring_of(address)?];
-        let is_outside = |node: u32| !self.is_in(node, zones);
+        let is_outside = |node: u32| !self.is_in_zones(node, zones);
         // Checking each Node is much cheaper than a walk along the ring that finds none.
-        if !zones.is_empty() && !ring.with_room().any(is_outside) {
+        if !zones.is_empty() && !ring.nodes_with_room().any(is_outside) {
             return None;
         }
         let key = self.addresses[address].key;
         let find = |passed: &[u32]| {
             let wanted = |node: u32| is_outside(node) && !passed.contains(&node);
-            if policy == Policy::Spread { ring.least(key, wanted, &self.nodes) } else { ring.first(key, wanted) }
+            if policy == Policy::Spread {
+                ring.find_least_loaded_node(key, wanted, &self.nodes)
+            } else {
+                ring.find_first_node(key, wanted)
+            }
         };
         find(&self.sibling_nodes(address)).or_else(|| find(&[]))
     }
 
     /// Puts an address without a Node on one.
-    fn put_on(&mut self, address: u32, node: u32) {
+    fn assign(&mut self, address: u32, node: u32) {
         let order = &self.addresses[address].order;
         match self.pools[self.addresses[address].pool].ring {
-            Some(ring) => self.rings[ring].homeless.remove(order),
+            Some(ring) => self.rings[ring].unassigned.remove(order),
             None => self.unpooled.remove(order),
         };
-        self.attach(address, node);
+        self.add_to_node(address, node);
     }
 
     /// Takes an address from its Node, and ends its pin. Returns the Node.
     fn unplace(&mut self, address: u32) -> Option<u32> {
-        let node = self.detach(address)?;
-        self.make_homeless(address);
+        let node = self.remove_from_node(address)?;
+        self.mark_unassigned(address);
         Some(node)
     }
 
-    fn make_homeless(&mut self, address: u32) {
+    fn mark_unassigned(&mut self, address: u32) {
         let order = self.addresses[address].order.clone();
         let Some(id) = self.ring_of(address) else {
             self.unpooled.insert(order, address);
             return;
         };
         let ring = &mut self.rings[id];
-        ring.homeless.insert(order, address);
+        ring.unassigned.insert(order, address);
         if ring.has_room() {
-            self.awake.insert(id);
+            self.pending_rings.insert(id);
         }
     }
 
-    fn attach(&mut self, address: u32, node: u32) {
-        let on = &mut self.nodes[node].on;
+    fn add_to_node(&mut self, address: u32, node: u32) {
+        let on = &mut self.nodes[node].hosted;
         self.addresses[address].node = Some(node);
         self.addresses[address].slot = on.len();
         on.push(address);
-        self.load_changed(node);
+        self.update_ring_loads(node);
     }
 
-    fn detach(&mut self, address: u32) -> Option<u32> {
+    fn remove_from_node(&mut self, address: u32) -> Option<u32> {
         let left = &mut self.addresses[address];
         let node = left.node.take()?;
         left.pinned = false;
         let slot = left.slot;
-        let on = &mut self.nodes[node].on;
+        let on = &mut self.nodes[node].hosted;
         on.swap_remove(slot);
         if let Some(moved) = on.get(slot) {
             self.addresses[*moved].slot = slot;
         }
-        self.load_changed(node);
+        self.update_ring_loads(node);
         Some(node)
     }
 
-    fn load_changed(&mut self, node: u32) {
+    fn update_ring_loads(&mut self, node: u32) {
         let node = &self.nodes[node];
         let load = node.load();
         let room = load < node.capacity(self.default_capacity);
@@ -295,8 +311,8 @@ impl Scheduler {
             let ring = &mut self.rings[seat.ring];
             let had_room = ring.has_room();
             ring.set_load(seat.seat, &node.points, load, room);
-            if !had_room && ring.has_room() && !ring.homeless.is_empty() {
-                self.awake.insert(seat.ring);
+            if !had_room && ring.has_room() && !ring.unassigned.is_empty() {
+                self.pending_rings.insert(seat.ring);
             }
         }
     }

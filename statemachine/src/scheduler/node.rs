@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::circle;
+use super::ring_points;
 use crate::Name;
 use crate::change::MoveReason;
 use crate::command::Selector;
@@ -34,11 +34,11 @@ pub(super) struct Node {
     /// `None` if it is gone or not declared yet, and addresses are still placed on it.
     pub input: Option<NodeInput>,
     /// The addresses on it, in an order that must not be visible outside.
-    pub on: Vec<u32>,
+    pub hosted: Vec<u32>,
     /// Its points on every ring, ascending.
     pub points: Box<[u32]>,
     /// The rings that it is in.
-    pub seats: Vec<Seat>,
+    pub seats: Vec<RingMembership>,
     /// The rings in which it would be if it were ready.
     pub unready_in: Vec<u32>,
 }
@@ -53,15 +53,15 @@ pub(super) struct RingKey {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Seat {
+pub(super) struct RingMembership {
     pub ring: u32,
     pub seat: u32,
 }
 
 impl Node {
     pub fn new(name: Name) -> Node {
-        let points = circle::points(&name);
-        Node { name, input: None, on: Vec::new(), points, seats: Vec::new(), unready_in: Vec::new() }
+        let points = ring_points::node_points(&name);
+        Node { name, input: None, hosted: Vec::new(), points, seats: Vec::new(), unready_in: Vec::new() }
     }
 
     /// Whether it is live; `None` if it is gone.
@@ -70,7 +70,7 @@ impl Node {
     }
 
     pub fn load(&self) -> u32 {
-        u32::try_from(self.on.len()).expect("addresses have u32 ids")
+        u32::try_from(self.hosted.len()).expect("addresses have u32 ids")
     }
 
     /// How many it may host, which is none if it is gone.
@@ -78,21 +78,21 @@ impl Node {
         self.input.as_ref().map_or(0, |input| input.capacity.unwrap_or(default))
     }
 
-    pub fn sits_in(&self, ring: u32) -> bool {
+    pub fn is_in_ring(&self, ring: u32) -> bool {
         self.seats.iter().any(|seat| seat.ring == ring)
     }
 
     /// The first eligibility test, except capacity, that it fails for a pool with this selector: R11.1. An unknown pool
     /// has no selector, and matches no Node. `pool` may be omitted if no Node is excluded from it.
-    pub fn fails(&self, selector: Option<&Selector>, pool: Option<&Name>) -> Option<Ineligible> {
+    pub fn why_ineligible(&self, selector: Option<&Selector>, pool: Option<&Name>) -> Option<Ineligible> {
         match self.life() {
-            Some(Life::Live) => self.fails_if_live(selector, pool),
+            Some(Life::Live) => self.why_ineligible_if_live(selector, pool),
             Some(Life::NotReady) | None => Some(Ineligible::NotReady),
             Some(Life::Away | Life::NoAgent) => Some(Ineligible::NoAgent),
         }
     }
 
-    fn fails_if_live(&self, selector: Option<&Selector>, pool: Option<&Name>) -> Option<Ineligible> {
+    fn why_ineligible_if_live(&self, selector: Option<&Selector>, pool: Option<&Name>) -> Option<Ineligible> {
         let Some(input) = &self.input else { return Some(Ineligible::NotReady) };
         if input.labels.get("kubernetes.io/os").is_some_and(|os| &**os != "linux") {
             return Some(Ineligible::NotLinux);
@@ -106,22 +106,24 @@ impl Node {
         pool.is_some_and(|pool| input.excluded.contains(pool)).then_some(Ineligible::Excluded)
     }
 
-    pub fn fits(&self, key: &RingKey) -> bool {
-        self.fails(Some(&key.selector), key.pool.as_ref()).is_none()
+    pub fn belongs_in_ring(&self, key: &RingKey) -> bool {
+        self.why_ineligible(Some(&key.selector), key.pool.as_ref()).is_none()
     }
 
     /// Whether only its readiness keeps it out of this ring.
     pub fn is_unready_for(&self, key: &RingKey) -> bool {
-        self.life() == Some(Life::NotReady) && self.fails_if_live(Some(&key.selector), key.pool.as_ref()).is_none()
+        self.life() == Some(Life::NotReady)
+            && self.why_ineligible_if_live(Some(&key.selector), key.pool.as_ref()).is_none()
     }
 
     /// Why an address of this pool, with this selector, can no longer be on it: R11.10. With `unready_stays`, it does
     /// not matter whether the Node is ready.
-    pub fn refuses(&self, selector: &Selector, pool: &Name, unready_stays: bool) -> Option<MoveReason> {
+    pub fn eviction_reason(&self, selector: &Selector, pool: &Name, unready_stays: bool) -> Option<MoveReason> {
         let Some(input) = &self.input else { return Some(MoveReason::NodeGone) };
         let stays = input.life == Life::Away || (input.life == Life::NotReady && unready_stays);
         let (selector, pool) = (Some(selector), Some(pool));
-        let fails = if stays { self.fails_if_live(selector, pool) } else { self.fails(selector, pool) };
+        let fails =
+            if stays { self.why_ineligible_if_live(selector, pool) } else { self.why_ineligible(selector, pool) };
         Some(match fails? {
             Ineligible::NotReady => MoveReason::NodeNotReady,
             Ineligible::NoAgent => MoveReason::NoAgent,

@@ -18,7 +18,7 @@ impl Scheduler {
     pub fn pin(&mut self, ip: IpAddr, node: &str) -> Result<Option<Decision>, Ineligible> {
         let Some(&address) = self.address_ids.get(&ip) else { return Ok(None) };
         let &to = self.node_ids.get(node).ok_or(Ineligible::NotReady)?;
-        if let Some(why) = self.ineligible(address, to) {
+        if let Some(why) = self.why_ineligible(address, to) {
             return Err(why);
         }
         if self.policy == Policy::ConsistentHash {
@@ -52,7 +52,7 @@ impl Scheduler {
         };
         let mut ranks: BTreeSet<(Reverse<u32>, Name, u32)> = self.node_ids.values().map(|id| rank(self, *id)).collect();
         for _ in 0..max_moves {
-            let Some((address, from, to)) = self.next_move(&ranks) else { break };
+            let Some((address, from, to)) = self.next_rebalance_move(&ranks) else { break };
             for id in [from, to] {
                 ranks.remove(&rank(self, id));
             }
@@ -65,38 +65,45 @@ impl Scheduler {
     }
 
     /// The next address to move, the Node that it leaves, and the one to which it goes.
-    fn next_move(&self, ranks: &BTreeSet<(Reverse<u32>, Name, u32)>) -> Option<(u32, u32, u32)> {
-        let lowest = self.rings.iter().filter_map(|(_, ring)| ring.lowest()).min()?;
+    fn next_rebalance_move(&self, ranks: &BTreeSet<(Reverse<u32>, Name, u32)>) -> Option<(u32, u32, u32)> {
+        let lowest = self.rings.iter().filter_map(|(_, ring)| ring.lowest_load()).min()?;
         ranks.iter().take_while(|(Reverse(load), ..)| *load >= lowest + 2).find_map(|&(_, _, from)| {
-            let target = |address: u32| Some((address, from, self.lighter(address, from)?));
-            self.carried(from).into_iter().find_map(target)
+            let target = |address: u32| Some((address, from, self.find_less_loaded_node(address, from)?));
+            self.hosted_address_ids(from).into_iter().find_map(target)
         })
     }
 
     /// The Node to which an address can move, if it is movable: R12.11, R12.18.
-    fn lighter(&self, address: u32, own: u32) -> Option<u32> {
+    fn find_less_loaded_node(&self, address: u32, own: u32) -> Option<u32> {
         let ring = &self.rings[self.ring_of(address)?];
         let enough = self.nodes[own].load().checked_sub(2)?;
-        if self.addresses[address].pinned || ring.lowest()? > enough {
+        if self.addresses[address].pinned || ring.lowest_load()? > enough {
             return None;
         }
         let (key, passed) = (self.addresses[address].key, self.sibling_nodes(address));
-        let zones =
-            self.list_skipped_zones(address).into_iter().find(|zones| !self.is_in(own, zones)).unwrap_or_default();
-        let mut to = ring.least(key, |node| !self.is_in(node, &zones) && !passed.contains(&node), &self.nodes);
+        let zones = self
+            .list_skipped_zones(address)
+            .into_iter()
+            .find(|zones| !self.is_in_zones(own, zones))
+            .unwrap_or_default();
+        let mut to = ring.find_least_loaded_node(
+            key,
+            |node| !self.is_in_zones(node, &zones) && !passed.contains(&node),
+            &self.nodes,
+        );
         if to.is_none() && passed.contains(&own) {
-            to = ring.least(key, |node| !self.is_in(node, &zones), &self.nodes);
+            to = ring.find_least_loaded_node(key, |node| !self.is_in_zones(node, &zones), &self.nodes);
         }
         to.filter(|to| self.nodes[*to].load() <= enough)
     }
 
     pub(super) fn relocate(&mut self, address: u32, to: u32, why: MoveReason) -> Decision {
         let from = self.addresses[address].node.map(|node| self.nodes[node].name.clone());
-        self.stale = true;
-        match self.detach(address) {
-            Some(_) => self.attach(address, to),
-            None => self.put_on(address, to),
+        self.needs_recompute = true;
+        match self.remove_from_node(address) {
+            Some(_) => self.add_to_node(address, to),
+            None => self.assign(address, to),
         }
-        Decision { why, ..self.decision(address, from.map(|from| (from, why))) }
+        Decision { why, ..self.build_decision(address, from.map(|from| (from, why))) }
     }
 }

@@ -13,7 +13,7 @@ use crate::command::Selector;
 use crate::settings::Policy;
 
 /// Addresses that lost their Node, by id, with the Node and the reason.
-type Left = BTreeMap<u32, (Name, MoveReason)>;
+type Evictions = BTreeMap<u32, (Name, MoveReason)>;
 
 impl Scheduler {
     /// Makes one placement pass: R11.10 to R11.16. Under `ConsistentHash` it does nothing.
@@ -29,14 +29,14 @@ impl Scheduler {
         }
         let mut left = self.evict(most);
         let mut moved: Vec<(u32, Option<(Name, MoveReason)>)> =
-            self.place_homeless(most).into_iter().map(|address| (address, left.remove(&address))).collect();
+            self.place_unassigned(most).into_iter().map(|address| (address, left.remove(&address))).collect();
         moved.extend(left.into_iter().map(|(address, left)| (address, Some(left))));
         moved.sort_unstable_by(|(a, _), (b, _)| self.addresses[*a].order.cmp(&self.addresses[*b].order));
-        moved.into_iter().map(|(address, left)| self.decision(address, left)).collect()
+        moved.into_iter().map(|(address, left)| self.build_decision(address, left)).collect()
     }
 
     /// The decision about an address that has its new Node already. `left` is the Node that it left, and why.
-    pub(super) fn decision(&self, address: u32, left: Option<(Name, MoveReason)>) -> Decision {
+    pub(super) fn build_decision(&self, address: u32, left: Option<(Name, MoveReason)>) -> Decision {
         let address = &self.addresses[address];
         let (from, why) = left.map_or((None, MoveReason::Homeless), |(from, why)| (Some(from), why));
         Decision {
@@ -49,17 +49,19 @@ impl Scheduler {
     }
 
     /// Why an address must leave this Node, ignoring capacity: R11.10, R11.24, R11.37.
-    pub(super) fn impossible(&self, address: u32, node: u32) -> Option<MoveReason> {
+    pub(super) fn eviction_reason(&self, address: u32, node: u32) -> Option<MoveReason> {
         let (node, pool) = (&self.nodes[node], self.pool_of(address));
-        let Some(ring_id) = self.ring_of(address) else { return node.refuses(&Selector::default(), pool, false) };
+        let Some(ring_id) = self.ring_of(address) else {
+            return node.eviction_reason(&Selector::default(), pool, false);
+        };
         let ring = &self.rings[ring_id];
         let stays = self.policy != Policy::ConsistentHash && ring.is_disrupted(self.unready_share);
-        if node.sits_in(ring_id) { None } else { node.refuses(&ring.key.selector, pool, stays) }
+        if node.is_in_ring(ring_id) { None } else { node.eviction_reason(&ring.key.selector, pool, stays) }
     }
 
     /// Whether an address stays on a Node that is not ready, because too many of its pool's Nodes are not: R11.24,
     /// R11.28.
-    pub(super) fn stays(&self, address: u32, node: u32) -> bool {
+    pub(super) fn stays_on_unready_node(&self, address: u32, node: u32) -> bool {
         self.policy != Policy::ConsistentHash
             && self.ring_of(address).is_some_and(|ring| {
                 self.nodes[node].unready_in.contains(&ring) && self.rings[ring].is_disrupted(self.unready_share)
@@ -67,30 +69,30 @@ impl Scheduler {
     }
 
     /// Ends placements that are impossible: R11.21. A Node on which some may be left stays dirty.
-    fn evict(&mut self, most: usize) -> Left {
-        let mut left = Left::new();
-        let mut dirty: Vec<u32> = std::mem::take(&mut self.dirty).into_iter().collect();
+    fn evict(&mut self, most: usize) -> Evictions {
+        let mut left = Evictions::new();
+        let mut dirty: Vec<u32> = std::mem::take(&mut self.dirty_nodes).into_iter().collect();
         dirty.sort_unstable_by(|a, b| self.nodes[*a].name.cmp(&self.nodes[*b].name));
         for node in dirty {
-            let mut ended = self.impossible_on(node);
+            let mut ended = self.list_evictions(node);
             ended.truncate(most - left.len());
-            self.end(node, ended, &mut left);
-            let mut surplus = self.surplus(node);
+            self.apply_evictions(node, ended, &mut left);
+            let mut surplus = self.list_over_capacity(node);
             surplus.truncate(most - left.len());
-            self.end(node, surplus, &mut left);
+            self.apply_evictions(node, surplus, &mut left);
             if left.len() == most {
-                self.dirty.insert(node);
+                self.dirty_nodes.insert(node);
             }
-            self.forget_if_gone(node);
+            self.remove_node_if_unused(node);
         }
         left
     }
 
     /// The addresses that must leave a Node, in order, ignoring capacity.
-    fn impossible_on(&self, node: u32) -> Vec<(u32, MoveReason)> {
-        let on = self.nodes[node].on.iter();
+    fn list_evictions(&self, node: u32) -> Vec<(u32, MoveReason)> {
+        let on = self.nodes[node].hosted.iter();
         let mut ended: Vec<(u32, MoveReason)> =
-            on.filter_map(|address| Some((*address, self.impossible(*address, node)?))).collect();
+            on.filter_map(|address| Some((*address, self.eviction_reason(*address, node)?))).collect();
         ended.sort_unstable_by(|(a, _), (b, _)| self.addresses[*a].order.cmp(&self.addresses[*b].order));
         ended
     }
@@ -98,14 +100,14 @@ impl Scheduler {
     /// Whether the last placement pass, or the last recomputation, left something to the next.
     pub fn is_behind(&self) -> bool {
         if self.policy == Policy::ConsistentHash {
-            return self.stale;
+            return self.needs_recompute;
         }
-        let ends = |node: &u32| !self.surplus(*node).is_empty() || !self.impossible_on(*node).is_empty();
-        let could_place = |ring: &u32| self.rings[*ring].has_room() && !self.rings[*ring].homeless.is_empty();
-        self.dirty.iter().any(ends) || self.awake.iter().any(could_place)
+        let ends = |node: &u32| !self.list_over_capacity(*node).is_empty() || !self.list_evictions(*node).is_empty();
+        let could_place = |ring: &u32| self.rings[*ring].has_room() && !self.rings[*ring].unassigned.is_empty();
+        self.dirty_nodes.iter().any(ends) || self.pending_rings.iter().any(could_place)
     }
 
-    fn end(&mut self, node: u32, ended: Vec<(u32, MoveReason)>, left: &mut Left) {
+    fn apply_evictions(&mut self, node: u32, ended: Vec<(u32, MoveReason)>, left: &mut Evictions) {
         for (address, why) in ended {
             self.unplace(address);
             left.insert(address, (self.nodes[node].name.clone(), why));
@@ -113,13 +115,13 @@ impl Scheduler {
     }
 
     /// The addresses that a Node hosts above its capacity: R11.11.
-    fn surplus(&self, node: u32) -> Vec<(u32, MoveReason)> {
+    fn list_over_capacity(&self, node: u32) -> Vec<(u32, MoveReason)> {
         let node = &self.nodes[node];
         let surplus = node.load().saturating_sub(node.capacity(self.default_capacity));
         if surplus == 0 {
             return Vec::new();
         }
-        let mut on = node.on.clone();
+        let mut on = node.hosted.clone();
         on.sort_unstable_by_key(|id| (self.addresses[*id].pinned, Reverse(&self.addresses[*id].order)));
         on.truncate(surplus as usize);
         on.into_iter().map(|address| (address, MoveReason::OverCapacity)).collect()
@@ -127,31 +129,31 @@ impl Scheduler {
 
     /// Assigns unassigned addresses in order. One sweep is enough: a placement only uses capacity, so an address
     /// without an eligible Node has none later either.
-    fn place_homeless(&mut self, most: usize) -> Vec<u32> {
+    fn place_unassigned(&mut self, most: usize) -> Vec<u32> {
         let mut placed = Vec::new();
         let mut next: BTreeMap<Order, u32> = BTreeMap::new();
-        for ring in std::mem::take(&mut self.awake) {
-            self.enqueue_first(ring, &mut next);
+        for ring in std::mem::take(&mut self.pending_rings) {
+            self.enqueue_first_unassigned(ring, &mut next);
         }
         while let Some((order, ring)) = next.pop_first() {
             if !self.rings[ring].has_room() {
                 continue;
             }
             if placed.len() == most {
-                self.awake.insert(ring);
+                self.pending_rings.insert(ring);
                 continue;
             }
-            let address = self.rings[ring].homeless[&order];
-            let node = self.choose(address).expect("a ring with room has a Node for every address");
-            self.put_on(address, node);
+            let address = self.rings[ring].unassigned[&order];
+            let node = self.choose_node(address).expect("a ring with room has a Node for every address");
+            self.assign(address, node);
             placed.push(address);
-            self.enqueue_first(ring, &mut next);
+            self.enqueue_first_unassigned(ring, &mut next);
         }
         placed
     }
 
-    fn enqueue_first(&self, ring: u32, next: &mut BTreeMap<Order, u32>) {
-        if let Some(order) = self.rings[ring].homeless.keys().next() {
+    fn enqueue_first_unassigned(&self, ring: u32, next: &mut BTreeMap<Order, u32>) {
+        if let Some(order) = self.rings[ring].unassigned.keys().next() {
             next.insert(order.clone(), ring);
         }
     }

@@ -6,7 +6,7 @@ use crate::change::MoveReason;
 use crate::settings::Policy;
 
 /// The previous Node of each address, in order.
-type Before = Vec<(u32, Option<u32>)>;
+type PreviousPlacements = Vec<(u32, Option<u32>)>;
 
 impl Scheduler {
     /// Recomputes the placement of all addresses, in order, as if there were no placements: R11.29 to R11.33. It does
@@ -15,54 +15,54 @@ impl Scheduler {
     ///
     /// Returns only what differs, in the order of addresses.
     pub fn recompute(&mut self, most: usize) -> Vec<Decision> {
-        if self.policy != Policy::ConsistentHash || !std::mem::take(&mut self.stale) {
+        if self.policy != Policy::ConsistentHash || !std::mem::take(&mut self.needs_recompute) {
             return Vec::new();
         }
         let before = self.place_all();
         let mut decisions = Vec::new();
         let differs = before.into_iter().filter(|(address, from)| *from != self.addresses[*address].node);
-        for (address, from) in differs.collect::<Before>() {
+        for (address, from) in differs.collect::<PreviousPlacements>() {
             if decisions.len() == most {
-                self.stale = true;
-                self.take_back(address, from);
+                self.needs_recompute = true;
+                self.restore_placement(address, from);
             } else {
-                self.dirty.extend(from);
+                self.dirty_nodes.extend(from);
                 let left = from.map(|node| {
-                    let why = self.impossible(address, node).unwrap_or(MoveReason::Recomputed);
+                    let why = self.eviction_reason(address, node).unwrap_or(MoveReason::Recomputed);
                     (self.nodes[node].name.clone(), why)
                 });
-                decisions.push(self.decision(address, left));
+                decisions.push(self.build_decision(address, left));
             }
         }
-        for node in std::mem::take(&mut self.dirty) {
-            self.forget_if_gone(node);
+        for node in std::mem::take(&mut self.dirty_nodes) {
+            self.remove_node_if_unused(node);
         }
-        self.awake.clear();
+        self.pending_rings.clear();
         decisions
     }
 
-    fn take_back(&mut self, address: u32, from: Option<u32>) {
-        match (self.detach(address), from) {
-            (Some(_), Some(node)) => self.attach(address, node),
-            (Some(_), None) => self.make_homeless(address),
-            (None, Some(node)) => self.put_on(address, node),
+    fn restore_placement(&mut self, address: u32, from: Option<u32>) {
+        match (self.remove_from_node(address), from) {
+            (Some(_), Some(node)) => self.add_to_node(address, node),
+            (Some(_), None) => self.mark_unassigned(address),
+            (None, Some(node)) => self.assign(address, node),
             (None, None) => {}
         }
     }
 
     /// Empties all Nodes and fills them again. Addresses whose pool is gone come first: R11.38.
-    fn place_all(&mut self) -> Before {
-        let before: Before = self.order.values().map(|id| (*id, self.addresses[*id].node.take())).collect();
-        self.empty_nodes();
+    fn place_all(&mut self) -> PreviousPlacements {
+        let before: PreviousPlacements = self.order.values().map(|id| (*id, self.addresses[*id].node.take())).collect();
+        self.clear_all_nodes();
         let (orphans, others): (Vec<_>, Vec<_>) =
             before.iter().partition(|(address, _)| self.ring_of(*address).is_none());
         for (address, from) in orphans {
-            let stays = |node: &u32| self.has_room(*node) && self.impossible(address, *node).is_none();
-            self.put_back(address, from, from.filter(stays));
+            let stays = |node: &u32| self.has_room(*node) && self.eviction_reason(address, *node).is_none();
+            self.reassign(address, from, from.filter(stays));
         }
         for (address, from) in others {
-            let to = self.choose(address);
-            self.put_back(address, from, to);
+            let to = self.choose_node(address);
+            self.reassign(address, from, to);
         }
         before
     }
@@ -72,20 +72,21 @@ impl Scheduler {
         node.load() < node.capacity(self.default_capacity)
     }
 
-    fn empty_nodes(&mut self) {
-        let loaded: Vec<u32> = self.nodes.iter().filter(|(_, node)| !node.on.is_empty()).map(|(id, _)| id).collect();
+    fn clear_all_nodes(&mut self) {
+        let loaded: Vec<u32> =
+            self.nodes.iter().filter(|(_, node)| !node.hosted.is_empty()).map(|(id, _)| id).collect();
         for node in loaded {
-            self.nodes[node].on.clear();
-            self.load_changed(node);
+            self.nodes[node].hosted.clear();
+            self.update_ring_loads(node);
         }
     }
 
     /// Places an address on `to`, or on no Node. `from` is the emptied Node on which it was, if it was on any.
-    fn put_back(&mut self, address: u32, from: Option<u32>, to: Option<u32>) {
+    fn reassign(&mut self, address: u32, from: Option<u32>, to: Option<u32>) {
         match (from, to) {
-            (None, Some(node)) => self.put_on(address, node),
-            (Some(_), Some(node)) => self.attach(address, node),
-            (Some(_), None) => self.make_homeless(address),
+            (None, Some(node)) => self.assign(address, node),
+            (Some(_), Some(node)) => self.add_to_node(address, node),
+            (Some(_), None) => self.mark_unassigned(address),
             (None, None) => {}
         }
     }

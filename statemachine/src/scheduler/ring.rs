@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::address::Order;
-use super::circle::{Circle, Insertion, Removal};
 use super::levels::Levels;
 use super::node::{Node, RingKey};
+use super::ring_points::{Insertion, Removal, RingPoints};
 use super::slab::Slab;
 
 /// The Nodes that pass all tests for a key but that of capacity. They are its *members*, each with its points.
@@ -17,8 +17,8 @@ pub(super) struct Ring {
     /// Nodes that would be members if they were ready.
     pub unready: u32,
     /// Addresses of these pools without a Node.
-    pub homeless: BTreeMap<Order, u32>,
-    circle: Circle,
+    pub unassigned: BTreeMap<Order, u32>,
+    circle: RingPoints,
     members: Slab<Member>,
     /// Members with room and a point of their own, which are those that a search can find.
     levels: Levels,
@@ -42,8 +42,8 @@ impl Ring {
             key,
             pools: 0,
             unready: 0,
-            homeless: BTreeMap::new(),
-            circle: Circle::new(),
+            unassigned: BTreeMap::new(),
+            circle: RingPoints::new(),
             members: Slab::new(),
             levels: Levels::new(),
         }
@@ -62,7 +62,7 @@ impl Ring {
     }
 
     /// Adds a Node. Returns its seat.
-    pub fn join(&mut self, node: u32, nodes: &Slab<Node>, room: bool) -> u32 {
+    pub fn add_node(&mut self, node: u32, nodes: &Slab<Node>, room: bool) -> u32 {
         let new = &nodes[node];
         let seat = self.members.insert(Member { node, load: new.load(), room, owned: 0, slot: None });
         for &point in &new.points {
@@ -73,28 +73,28 @@ impl Ring {
             self.circle.set_open(point, seat, room);
             if let Some(other) = before {
                 self.members[other].owned -= 1;
-                self.list(other);
+                self.update_level(other);
             }
         }
-        self.list(seat);
+        self.update_level(seat);
         seat
     }
 
     /// Takes a Node out of the ring.
-    pub fn leave(&mut self, seat: u32, points: &[u32]) {
-        self.unlist(seat);
+    pub fn remove_node(&mut self, seat: u32, points: &[u32]) {
+        self.remove_from_level(seat);
         for &point in points {
-            let Removal::Owned { heir: Some(heir) } = self.circle.remove(point, seat) else { continue };
-            self.members[heir].owned += 1;
-            self.circle.set_open(point, heir, self.members[heir].room);
-            self.list(heir);
+            let Removal::Owned { next_owner: Some(next_owner) } = self.circle.remove(point, seat) else { continue };
+            self.members[next_owner].owned += 1;
+            self.circle.set_open(point, next_owner, self.members[next_owner].room);
+            self.update_level(next_owner);
         }
         self.members.remove(seat);
     }
 
     /// A member's load, or whether it has room, changed.
     pub fn set_load(&mut self, seat: u32, points: &[u32], load: u32, room: bool) {
-        self.unlist(seat);
+        self.remove_from_level(seat);
         let member = &mut self.members[seat];
         member.load = load;
         if member.room != room {
@@ -103,10 +103,10 @@ impl Ring {
                 self.circle.set_open(point, seat, room);
             }
         }
-        self.list(seat);
+        self.update_level(seat);
     }
 
-    fn unlist(&mut self, seat: u32) {
+    fn remove_from_level(&mut self, seat: u32) {
         let member = &mut self.members[seat];
         if let Some(slot) = member.slot.take()
             && let Some(moved) = self.levels.remove(member.load, slot)
@@ -116,40 +116,46 @@ impl Ring {
     }
 
     /// Puts a member into its level if a search can find it, and takes it out otherwise.
-    fn list(&mut self, seat: u32) {
+    fn update_level(&mut self, seat: u32) {
         let member = &mut self.members[seat];
         if !(member.room && member.owned > 0) {
-            self.unlist(seat);
+            self.remove_from_level(seat);
         } else if member.slot.is_none() {
             member.slot = Some(self.levels.insert(member.load, seat));
         }
     }
 
     /// The Nodes that a search can find.
-    pub fn with_room(&self) -> impl Iterator<Item = u32> {
-        self.levels.used().flat_map(|level| self.levels.at(level)).map(|seat| self.members[*seat].node)
+    pub fn nodes_with_room(&self) -> impl Iterator<Item = u32> {
+        self.levels.occupied().flat_map(|level| self.levels.members_at(level)).map(|seat| self.members[*seat].node)
     }
 
     /// The first Node with room from this key on that is `wanted`.
-    pub fn first(&self, key: u32, wanted: impl Fn(u32) -> bool) -> Option<u32> {
+    pub fn find_first_node(&self, key: u32, wanted: impl Fn(u32) -> bool) -> Option<u32> {
         if self.levels.is_empty() {
             return None;
         }
-        self.circle.first(key, |seat| wanted(self.members[seat].node)).map(|seat| self.members[seat].node)
+        self.circle.find_open_member(key, |seat| wanted(self.members[seat].node)).map(|seat| self.members[seat].node)
     }
 
     /// The `wanted` Node with room that hosts the fewest addresses. Of several, it is the first from this key on.
-    pub fn least(&self, key: u32, wanted: impl Fn(u32) -> bool, nodes: &Slab<Node>) -> Option<u32> {
-        let seat = self.levels.used().find_map(|level| self.first_at(level, key, &wanted, nodes))?;
+    pub fn find_least_loaded_node(&self, key: u32, wanted: impl Fn(u32) -> bool, nodes: &Slab<Node>) -> Option<u32> {
+        let seat = self.levels.occupied().find_map(|level| self.find_first_at_level(level, key, &wanted, nodes))?;
         Some(self.members[seat].node)
     }
 
-    pub fn lowest(&self) -> Option<u32> {
-        self.levels.used().next()
+    pub fn lowest_load(&self) -> Option<u32> {
+        self.levels.occupied().next()
     }
 
-    fn first_at(&self, level: u32, key: u32, wanted: impl Fn(u32) -> bool, nodes: &Slab<Node>) -> Option<u32> {
-        let list = self.levels.at(level);
+    fn find_first_at_level(
+        &self,
+        level: u32,
+        key: u32,
+        wanted: impl Fn(u32) -> bool,
+        nodes: &Slab<Node>,
+    ) -> Option<u32> {
+        let list = self.levels.members_at(level);
         let wanted = |seat: u32| self.members[seat].load == level && wanted(self.members[seat].node);
         // This ends at the first wanted Node, and saves the walk if a whole level is in a zone that is taken.
         list.iter().find(|seat| wanted(**seat))?;
@@ -162,13 +168,13 @@ impl Ring {
                 .filter(|seat| wanted(*seat))
                 .min_by_key(|seat| self.distance(*seat, key, &nodes[self.members[*seat].node].points));
         }
-        self.circle.first(key, wanted)
+        self.circle.find_open_member(key, wanted)
     }
 
     /// The distance along the ring from the key to a member's first own point.
     fn distance(&self, seat: u32, key: u32, points: &[u32]) -> u32 {
         let (before, behind) = points.split_at(points.partition_point(|point| *point < key));
-        let own = behind.iter().chain(before).find(|point| self.circle.owns(**point, seat));
+        let own = behind.iter().chain(before).find(|point| self.circle.is_owned_by(**point, seat));
         own.expect("a member in a level has a point of its own").wrapping_sub(key)
     }
 
@@ -184,7 +190,7 @@ impl Ring {
             if member.load != node.load() || member.room != (node.load() < capacity(node)) {
                 wrong.push(format!("{} has {} addresses, a ring counts {}", node.name, node.load(), member.load));
             }
-            let listed = member.slot.is_some_and(|slot| self.levels.at(member.load).get(slot) == Some(&seat));
+            let listed = member.slot.is_some_and(|slot| self.levels.members_at(member.load).get(slot) == Some(&seat));
             if listed != (member.room && member.owned > 0) {
                 wrong.push(format!("{} is in the wrong level of a ring", node.name));
             }
@@ -197,7 +203,7 @@ impl Ring {
         let points = expected.iter().flat_map(|(hash, sharers)| {
             sharers.values().enumerate().map(move |(rank, seat)| (*hash, *seat, open((rank, seat))))
         });
-        if !self.circle.iter().eq(points) || self.circle.wrong_buckets() > 0 {
+        if !self.circle.iter().eq(points) || self.circle.count_inconsistent_buckets() > 0 {
             wrong.push("the points of a ring are not those of its Nodes".to_owned());
         }
         for (seat, member) in self.members.iter() {
@@ -230,16 +236,16 @@ mod tests {
                 excluded: [].into(),
                 capacity: None,
             });
-            node.on = if i % 40 == 0 { Vec::new() } else { vec![0] };
+            node.hosted = if i % 40 == 0 { Vec::new() } else { vec![0] };
             let id = nodes.insert(node);
-            ring.join(id, &nodes, true);
+            ring.add_node(id, &nodes, true);
         }
-        assert_eq!((ring.levels.at(0).len(), ring.levels.at(1).len()), (5, 195));
+        assert_eq!((ring.levels.members_at(0).len(), ring.levels.members_at(1).len()), (5, 195));
         for passed in [&[][..], &[0, 40]] {
             for key in (0..4_096_u32).map(|i| i << 20).chain([u32::MAX]) {
                 let wanted = |seat: u32| ring.members[seat].load == 0 && !passed.contains(&ring.members[seat].node);
-                let found = ring.first_at(0, key, |node| !passed.contains(&node), &nodes);
-                assert_eq!(found, ring.circle.first(key, wanted), "{key}");
+                let found = ring.find_first_at_level(0, key, |node| !passed.contains(&node), &nodes);
+                assert_eq!(found, ring.circle.find_open_member(key, wanted), "{key}");
             }
         }
     }

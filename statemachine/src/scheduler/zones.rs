@@ -32,8 +32,8 @@ impl Scheduler {
     pub fn leave_taken_zone(&mut self, ip: IpAddr) -> Option<Decision> {
         let address = *self.address_ids.get(&ip)?;
         let own = self.addresses[address].node.filter(|_| !self.addresses[address].pinned)?;
-        let mut lists = self.list_skipped_zones(address).into_iter().take_while(|zones| self.is_in(own, zones));
-        let to = lists.find_map(|zones| self.choose_outside(address, &zones, Policy::Spread))?;
+        let mut lists = self.list_skipped_zones(address).into_iter().take_while(|zones| self.is_in_zones(own, zones));
+        let to = lists.find_map(|zones| self.choose_node_outside_zones(address, &zones, Policy::Spread))?;
         Some(self.relocate(address, to, MoveReason::Rebalance))
     }
 
@@ -52,7 +52,7 @@ impl Scheduler {
         with_unzoned.into_iter().chain([taken]).collect()
     }
 
-    pub(super) fn is_in(&self, node: u32, zones: &[Option<&Name>]) -> bool {
+    pub(super) fn is_in_zones(&self, node: u32, zones: &[Option<&Name>]) -> bool {
         !zones.is_empty() && zones.contains(&self.zone_of(node))
     }
 

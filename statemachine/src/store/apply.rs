@@ -30,7 +30,7 @@ impl Store {
         position: &[u8],
         change: impl FnOnce(&mut Ledger) -> Applied,
     ) -> Result<Applied, StoreError> {
-        self.write(position, change, Bounds::of)
+        self.write(position, change, Bounds::from_ledger)
     }
 
     /// Moves all changes from the feed to the audit trail.
@@ -50,8 +50,8 @@ impl Store {
     ) -> Result<Applied, StoreError> {
         let mut writer = self.writer.lock();
         let writer = &mut *writer;
-        writer.begin()?;
-        let applied = self.exclusively(|ledger| {
+        writer.begin_write()?;
+        let applied = self.with_ledger_mut(|ledger| {
             // If it is set, a preview panicked and left the ledger half-changed.
             if self.previewing.load(Ordering::Acquire) { Err(StoreError::Failed) } else { Ok(change(ledger)) }
         })?;
@@ -68,22 +68,22 @@ impl Store {
         let views = self.views.lock();
         let mut staged = StagedBatch::new(&disk, &views);
         writer.stage_rows(&mut staged, &mut meta)?;
-        writer.feed.put(&mut staged, &applied.changes, &mut meta)?;
+        writer.feed.stage_changes(&mut staged, &applied.changes, &mut meta)?;
         let mut audit = self.trail.write();
         let lost = writer.feed.trim(&mut staged, &mut audit, &mut meta, bounds, before.next)?;
-        index::write(&mut staged, &self.tail.read(), &writer.feed.found, before, &mut meta)?;
+        index::stage_updates(&mut staged, &self.tail.read(), &writer.feed.index_pairs, before, &mut meta)?;
         staged.commit(&meta, &mut writer.buffer)?;
         drop(audit);
         self.has_trim_backlog.store(writer.feed.has_trim_backlog, Ordering::Relaxed);
         self.trimmed.fetch_add(lost, Ordering::Relaxed);
         {
             let mut tail = self.tail.write();
-            tail.extend_from_slice(&writer.feed.found);
+            tail.extend_from_slice(&writer.feed.index_pairs);
             let covered = tail.partition_point(|(_, revision)| *revision < meta.indexed);
             tail.drain(..covered);
         }
         *self.meta.write() = meta;
-        writer.end();
+        writer.end_write();
         Ok(applied)
     }
 }

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use sled::IVec;
 
 use super::chunks::Writes;
-use super::disk::{Disk, PART_BYTES, parts};
+use super::disk::{Disk, PART_BYTES, count_parts};
 use super::error::StoreError;
 use super::key::{META, part_key};
 use super::meta::Meta;
@@ -42,7 +42,7 @@ impl<'a> StagedBatch<'a> {
     /// Puts a value in parts, and removes the further parts of a longer value before it. An empty value removes all
     /// parts.
     fn put_parts(&mut self, key: &[u8], new: &[u8]) -> Result<(), StoreError> {
-        let before = self.disk.tree.get(key)?.as_deref().map_or(0, parts);
+        let before = self.disk.tree.get(key)?.as_deref().map_or(0, count_parts);
         let mut chunks = new.chunks(PART_BYTES);
         let now = u16::try_from(new.len().div_ceil(PART_BYTES)).unwrap_or(u16::MAX);
         for number in 0..before.max(now) {
@@ -70,7 +70,7 @@ impl<'a> StagedBatch<'a> {
     }
 
     pub(super) fn remove(&mut self, key: &[u8]) -> Result<(), StoreError> {
-        match self.disk.value(key)? {
+        match self.disk.read_value(key)? {
             Some(old) => self.put(key, None, Some(old)),
             None => Ok(()),
         }
@@ -79,16 +79,16 @@ impl<'a> StagedBatch<'a> {
     /// Writes the batch. In the same step, readers of the whole store get the old values that they have yet to read.
     pub(super) fn commit(mut self, meta: &Meta, buffer: &mut Vec<u8>) -> Result<(), StoreError> {
         buffer.clear();
-        codec::encode_into(Kind::Meta, meta, buffer).map_err(unwritable(&"the store's metadata"))?;
+        codec::encode_into(Kind::Meta, meta, buffer).map_err(value_error(&"the store's metadata"))?;
         self.batch.insert(META.into(), Some(buffer[..].into()));
         let mut views: Vec<_> = self.views.iter().map(|view| view.lock()).collect();
         for view in &mut views {
-            view.note(&self.old);
+            view.save_old_values(&self.old);
         }
         self.disk.tree.write(self.batch)
     }
 }
 
-pub(super) fn unwritable(key: &impl std::fmt::Debug) -> impl FnOnce(CodecError) -> StoreError {
+pub(super) fn value_error(key: &impl std::fmt::Debug) -> impl FnOnce(CodecError) -> StoreError {
     move |source| StoreError::Value { key: format!("{key:?}"), source }
 }

@@ -41,18 +41,18 @@ impl BufferedTree {
     /// The keys and values in a range. This hands the pending writes to sled first.
     pub(crate) fn range<K: AsRef<[u8]>>(&self, range: impl RangeBounds<K>) -> Result<Iter<'_>, StoreError> {
         self.write_pending()?;
-        Ok(self.written(range))
+        Ok(self.range_without_pending(range))
     }
 
     /// The keys and values in a range as sled has them, without the pending writes.
-    pub(crate) fn written<K: AsRef<[u8]>>(&self, range: impl RangeBounds<K>) -> Iter<'_> {
+    pub(crate) fn range_without_pending<K: AsRef<[u8]>>(&self, range: impl RangeBounds<K>) -> Iter<'_> {
         self.chunks.range(range)
     }
 
-    /// See [`Chunks::last`], also for what may be removed meanwhile. This hands the pending writes to sled first.
-    pub(crate) fn last(&self, from: &[u8], to: &[u8]) -> Result<Option<Item>, StoreError> {
+    /// See [`Chunks::last_in_range`], also for what may be removed meanwhile. This hands the pending writes to sled first.
+    pub(crate) fn last_in_range(&self, from: &[u8], to: &[u8]) -> Result<Option<Item>, StoreError> {
         self.write_pending()?;
-        self.chunks.last(from, to)
+        self.chunks.last_in_range(from, to)
     }
 
     /// The last key of a short range that has the length of `last`, with its value. It may have been removed since sled
@@ -79,15 +79,15 @@ impl BufferedTree {
             pending.bytes += key.len() + value.as_ref().map_or(0, |value| value.len());
             pending.writes.insert(key, value);
         }
-        if pending.bytes < PENDING_BYTES { Ok(()) } else { self.hand_over(&mut pending) }
+        if pending.bytes < PENDING_BYTES { Ok(()) } else { self.flush_to_sled(&mut pending) }
     }
 
     /// Hands the pending writes to sled. If that fails they stay pending, so the next caller fails too.
     pub(crate) fn write_pending(&self) -> Result<(), StoreError> {
-        self.hand_over(&mut self.pending.lock())
+        self.flush_to_sled(&mut self.pending.lock())
     }
 
-    fn hand_over(&self, pending: &mut Pending) -> Result<(), StoreError> {
+    fn flush_to_sled(&self, pending: &mut Pending) -> Result<(), StoreError> {
         if pending.writes.is_empty() {
             return Ok(());
         }
@@ -128,7 +128,7 @@ mod tests {
         );
         let last = |key: &[u8]| tree.last_appended(b"a", key).unwrap().map(|(key, _)| key);
         assert_eq!([last(b"a0"), last(b"a4"), last(b"a9")], [None, Some("a3".into()), Some("a5".into())]);
-        let written: Vec<IVec> = tree.written("a".."b").map(|item| item.unwrap().0).collect();
+        let written: Vec<IVec> = tree.range_without_pending("a".."b").map(|item| item.unwrap().0).collect();
         assert_eq!(written, ["a1", "a3"].map(IVec::from));
         assert_eq!(tree.chunks.get(b"a5").unwrap(), None, "none of this has made sled write");
         let keys: Vec<IVec> = tree.range("a".."b").unwrap().map(|item| item.unwrap().0).collect();

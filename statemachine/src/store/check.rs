@@ -7,12 +7,12 @@ use sled::IVec;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::Store;
-use super::concern::{IndexPair, hashes};
-use super::disk::{decode_row, decode_value, key_text, parts, row_digest};
+use super::disk::{count_parts, decode_row, decode_value, key_text, row_digest};
 use super::error::StoreError;
-use super::index::{Run, pairs_of, piece_of};
-use super::key::{CHANGES, INDEX, ROWS, ROWS_END, TRAIL, TRAIL_INDEX, revision_of};
+use super::index::{Run, decode_piece, decode_piece_key};
+use super::key::{CHANGES, INDEX, ROWS, ROWS_END, TRAIL, TRAIL_INDEX, revision_in_key};
 use super::meta::Meta;
+use super::search_keys::{IndexPair, for_each_index_hash};
 use super::trail;
 use crate::codec::Kind;
 use crate::{Change, Ledger, Revision};
@@ -47,7 +47,7 @@ impl Store {
         let mut items = Vec::new();
         let mut more = true;
         while more {
-            more = scan.step(&mut items)?;
+            more = scan.read_batch(&mut items)?;
             for (key, value) in items.drain(..) {
                 tally.add(key, &value)?;
             }
@@ -64,8 +64,8 @@ struct Tally {
     /// The revision that must come next. 0 before the first change.
     next_change: Revision,
     /// The sum over all pairs that the index must have.
-    found: u128,
-    index: Pieces,
+    expected_index_digest: u128,
+    index: IndexTally,
     trail: trail::Tally,
     text: String,
     buffer: Vec<u8>,
@@ -80,8 +80,8 @@ impl Tally {
             rows: Vec::new(),
             digest: 0,
             next_change: 0,
-            found: 0,
-            index: Pieces::default(),
+            expected_index_digest: 0,
+            index: IndexTally::default(),
             trail: trail::Tally::default(),
             text: String::new(),
             buffer: Vec::new(),
@@ -99,10 +99,10 @@ impl Tally {
                 self.partial = Some((first, whole, more - 1));
                 return Ok(());
             }
-            return self.add_whole(&first, &whole);
+            return self.add_value(&first, &whole);
         }
-        match parts(value) {
-            1 => self.add_whole(&key, value),
+        match count_parts(value) {
+            1 => self.add_value(&key, value),
             parts => {
                 self.partial = Some((key, value.to_vec(), parts - 1));
                 Ok(())
@@ -110,7 +110,7 @@ impl Tally {
         }
     }
 
-    fn add_whole(&mut self, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
+    fn add_value(&mut self, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
         let tag = key.first().copied().unwrap_or_default();
         if (ROWS..ROWS_END).contains(&tag) {
             self.rows.push(decode_row(key, value)?);
@@ -129,7 +129,7 @@ impl Tally {
 
     fn add_changes(&mut self, key: &[u8], changes: Vec<Change>) -> Result<(), StoreError> {
         let first = changes.first().map(|change| change.revision);
-        if first != revision_of(key) || (self.next_change > 0 && first != Some(self.next_change)) {
+        if first != revision_in_key(key) || (self.next_change > 0 && first != Some(self.next_change)) {
             return Err(StoreError::Damaged(format!("found change {first:?}, expected {}", self.next_change)));
         }
         for change in changes {
@@ -139,8 +139,10 @@ impl Tally {
             }
             self.next_change = revision + 1;
             if (self.meta.history.first..self.meta.indexed).contains(&revision) {
-                let sum = &mut self.found;
-                hashes(&change, &mut self.text, |hash| *sum = sum.wrapping_add(found_digest((hash, revision))));
+                let sum = &mut self.expected_index_digest;
+                for_each_index_hash(&change, &mut self.text, |hash| {
+                    *sum = sum.wrapping_add(index_pair_digest((hash, revision)))
+                });
             }
         }
         Ok(())
@@ -158,10 +160,10 @@ impl Tally {
         if self.partial.is_some() || meta != said {
             return damaged(format!("metadata mismatch: found {meta:?}, expected {said:?}"));
         }
-        if self.index.finish(said.history.first) != self.found {
+        if self.index.finish(said.history.first) != self.expected_index_digest {
             return damaged("the history index does not match the history".to_owned());
         }
-        if !self.trail.agrees() {
+        if !self.trail.is_consistent() {
             return damaged("the audit trail's queues, records and index do not match".to_owned());
         }
         let ledger = Ledger::from_rows(self.rows).map_err(|bad| StoreError::Damaged(bad.to_string()))?;
@@ -174,7 +176,7 @@ impl Tally {
 
 /// Adds up the pairs of the index, and counts each of them once.
 #[derive(Default)]
-struct Pieces {
+struct IndexTally {
     sum: u128,
     /// The last pair read of each run.
     ends: BTreeMap<Run, IndexPair>,
@@ -182,10 +184,10 @@ struct Pieces {
     heads: Vec<(Run, Vec<IndexPair>)>,
 }
 
-impl Pieces {
+impl IndexTally {
     fn add(&mut self, key: &[u8], value: &[u8], oldest: Revision) -> Result<(), StoreError> {
-        let (run, first) = piece_of(key)?;
-        let pairs = pairs_of(run, key, value)?;
+        let (run, first) = decode_piece_key(key)?;
+        let pairs = decode_piece(run, key, value)?;
         let end = self.ends.get(&run).copied();
         let (begins, last) = (pairs[0], pairs[pairs.len() - 1]);
         let in_run = pairs.iter().all(|(_, revision)| run.covers(*revision));
@@ -195,29 +197,29 @@ impl Pieces {
         if end.is_none() {
             self.heads.push((run, pairs));
         } else {
-            self.count(&pairs, oldest);
+            self.add_pairs(&pairs, oldest);
         }
         self.ends.insert(run, last);
         Ok(())
     }
 
-    fn count(&mut self, pairs: &[IndexPair], oldest: Revision) {
+    fn add_pairs(&mut self, pairs: &[IndexPair], oldest: Revision) {
         for found in pairs.iter().filter(|(_, revision)| *revision >= oldest) {
-            self.sum = self.sum.wrapping_add(found_digest(*found));
+            self.sum = self.sum.wrapping_add(index_pair_digest(*found));
         }
     }
 
     fn finish(mut self, oldest: Revision) -> u128 {
         for (run, pairs) in std::mem::take(&mut self.heads) {
-            let passed = run.wider().and_then(|wider| self.ends.get(&wider)).copied();
+            let passed = run.parent().and_then(|wider| self.ends.get(&wider)).copied();
             let from = pairs.partition_point(|found| Some(*found) <= passed);
-            self.count(&pairs[from..], oldest);
+            self.add_pairs(&pairs[from..], oldest);
         }
         self.sum
     }
 }
 
-fn found_digest((hash, revision): IndexPair) -> u128 {
+fn index_pair_digest((hash, revision): IndexPair) -> u128 {
     let mut bytes = [0; 12];
     bytes[..4].copy_from_slice(&hash.to_be_bytes());
     bytes[4..].copy_from_slice(&revision.to_be_bytes());

@@ -51,12 +51,12 @@ impl Chunk {
         let size = decompress_len(&value).ok().filter(|size| *size <= value.len().saturating_mul(EXPANSION_MAX));
         match size.and_then(|_| Decoder::new().decompress_vec(&value).ok()) {
             Some(bytes) => Ok(Chunk { key, bytes }),
-            None => Err(no_chunk(&key)),
+            None => Err(damaged_chunk_error(&key)),
         }
     }
 
     /// Whether a key is within the bound.
-    fn reaches(&self, key: &[u8]) -> bool {
+    fn covers_key(&self, key: &[u8]) -> bool {
         match (&self.key[..], key) {
             ([ours, UNBOUNDED], [first, ..]) => ours == first,
             ([ours, BOUNDED, bound @ ..], [first, rest @ ..]) => ours == first && rest <= bound,
@@ -65,12 +65,12 @@ impl Chunk {
     }
 
     fn records(&self) -> Result<Vec<Record<'_>>, StoreError> {
-        let fits = |records: &Vec<Record<'_>>| records.last().is_some_and(|(last, _)| self.reaches(last));
-        take_records(&self.bytes).filter(fits).ok_or_else(|| no_chunk(&self.key))
+        let fits = |records: &Vec<Record<'_>>| records.last().is_some_and(|(last, _)| self.covers_key(last));
+        take_records(&self.bytes).filter(fits).ok_or_else(|| damaged_chunk_error(&self.key))
     }
 }
 
-fn no_chunk(key: &[u8]) -> StoreError {
+fn damaged_chunk_error(key: &[u8]) -> StoreError {
     StoreError::Damaged(format!("sled has no chunk of records under {}", key.escape_ascii()))
 }
 
@@ -81,7 +81,7 @@ pub(crate) struct Chunks(pub(super) Tree);
 impl Chunks {
     /// The first chunk from a key of sled on, unless its first byte is beyond the records up to `to`. A batch is seen
     /// whole or not at all (`Iter::next`).
-    fn first(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Result<Option<Chunk>, StoreError> {
+    fn first_chunk_in(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Result<Option<Chunk>, StoreError> {
         let to = match to {
             Bound::Excluded(&[first]) => Bound::Excluded(vec![first]),
             Bound::Included(&[first, ..]) | Bound::Excluded(&[first, ..]) => Bound::Included(vec![first, UNBOUNDED]),
@@ -92,7 +92,7 @@ impl Chunks {
 
     /// The chunk into which a key belongs, if it is there.
     fn chunk_of(&self, key: &[u8]) -> Result<Option<Chunk>, StoreError> {
-        self.first(Bound::Included(&chunk_key(key)), Bound::Included(key))
+        self.first_chunk_in(Bound::Included(&chunk_key(key)), Bound::Included(key))
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<IVec>, StoreError> {
@@ -108,7 +108,7 @@ impl Chunks {
     }
 
     /// The last record from `from` on that is before `to`. Where records are removed meanwhile, the lowest must go first.
-    pub(super) fn last(&self, from: &[u8], to: &[u8]) -> Result<Option<Item>, StoreError> {
+    pub(super) fn last_in_range(&self, from: &[u8], to: &[u8]) -> Result<Option<Item>, StoreError> {
         // The chunk of `to` may begin after it, so the search begins with the last record of the chunk before.
         let before = self.0.range(chunk_key(from)..chunk_key(to)).next_back().transpose()?.map(Chunk::decompress);
         let before = before.transpose()?;
@@ -174,7 +174,7 @@ pub(crate) struct Iter<'a> {
 impl Iter<'_> {
     fn read_chunk(&mut self, next: &Bound<IVec>) -> Result<(), StoreError> {
         let [next, from, to] = [next, &self.keys.0, &self.keys.1].map(|bound| bound.as_ref().map(|key| &key[..]));
-        let Some(chunk) = self.chunks.first(next, to)? else { return Ok(()) };
+        let Some(chunk) = self.chunks.first_chunk_in(next, to)? else { return Ok(()) };
         let inside = chunk.records()?.into_iter().filter(|(key, _)| RangeBounds::<[u8]>::contains(&(from, to), *key));
         let read: Vec<Item> = inside.map(|(key, value)| (key.into(), value.into())).collect();
         if !matches!(to, Bound::Included(to) | Bound::Excluded(to) if chunk_key(to)[..] <= chunk.key[..]) {
@@ -252,7 +252,7 @@ mod tests {
                     prop_assert!(chunks.range(range.clone()).map(Result::unwrap).eq(map.range(range).map(copy)));
                 }
                 let from = from.max(to[..1].into());
-                prop_assert_eq!(chunks.last(&from, &to).unwrap(), map.range(from..to).next_back().map(copy));
+                prop_assert_eq!(chunks.last_in_range(&from, &to).unwrap(), map.range(from..to).next_back().map(copy));
             }
             for item in &chunks.0 {
                 let chunk = Chunk::decompress(item.unwrap()).unwrap();

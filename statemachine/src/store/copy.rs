@@ -5,7 +5,7 @@ use std::sync::Arc;
 use sled::IVec;
 
 use super::Store;
-use super::disk::{decode_row, parts};
+use super::disk::{count_parts, decode_row};
 use super::error::StoreError;
 use super::key::{ROWS, ROWS_END};
 use super::scan::SnapshotScan;
@@ -18,7 +18,7 @@ impl Store {
         rows.scan.skip_trail();
         let mut failed = Ok(());
         let ledger = Ledger::from_rows(std::iter::from_fn(|| {
-            rows.row().unwrap_or_else(|error| {
+            rows.next_row().unwrap_or_else(|error| {
                 failed = Err(error);
                 None
             })
@@ -35,21 +35,21 @@ struct Rows {
 }
 
 impl Rows {
-    fn row(&mut self) -> Result<Option<(Key, Row)>, StoreError> {
-        let Some((key, first)) = self.item()?.filter(|(key, _)| key[..] < [ROWS_END][..]) else { return Ok(None) };
+    fn next_row(&mut self) -> Result<Option<(Key, Row)>, StoreError> {
+        let Some((key, first)) = self.next_item()?.filter(|(key, _)| key[..] < [ROWS_END][..]) else { return Ok(None) };
         let mut value = first.to_vec();
         // If a part is missing, the value fails its checksum.
-        for _ in 1..parts(&first) {
-            value.extend_from_slice(&self.item()?.unwrap_or_default().1);
+        for _ in 1..count_parts(&first) {
+            value.extend_from_slice(&self.next_item()?.unwrap_or_default().1);
         }
         decode_row(&key, &value).map(Some)
     }
 
-    fn item(&mut self) -> Result<Option<(IVec, IVec)>, StoreError> {
+    fn next_item(&mut self) -> Result<Option<(IVec, IVec)>, StoreError> {
         let mut more = true;
         while more && self.items.len() == 0 {
             let mut items = Vec::new();
-            more = self.scan.step(&mut items)?;
+            more = self.scan.read_batch(&mut items)?;
             items.retain(|(key, _)| key.first() >= Some(&ROWS));
             self.items = items.into_iter();
         }

@@ -11,11 +11,11 @@ use sled::{Db, IVec};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::buffered::BufferedTree;
-use super::concern::{IndexPair, hashes};
 use super::error::StoreError;
-use super::key::{CHANGES, INDEX, META, ROWS, ROWS_END, TRAIL, changes_key, decode_key, part_key, revision_of};
+use super::key::{CHANGES, INDEX, META, ROWS, ROWS_END, TRAIL, changes_key, decode_key, part_key, revision_in_key};
 use super::kind_digests::KindDigests;
 use super::meta::Meta;
+use super::search_keys::{IndexPair, for_each_index_hash};
 use crate::codec::{self, Kind};
 use crate::{Change, Key, Ledger, Revision, Row};
 
@@ -42,14 +42,15 @@ pub(crate) struct Disk {
 impl Disk {
     /// Opens a database, or makes a new one. sled panics on some kinds of damage, which is an error here.
     pub(crate) fn open(path: &Path, cache_bytes: u64) -> Result<Disk, StoreError> {
-        super::layout::claim(path)?;
+        super::layout::check_or_mark_version(path)?;
         let config = sled::Config::new()
             .path(path)
             .cache_capacity(cache_bytes)
             .flush_every_ms(None)
             .mode(sled::Mode::HighThroughput);
-        let db = patiently(|| guard(|| config.open().map_err(|error| in_use_or(path, error))))?;
-        let tree = guard(|| Ok(BufferedTree::new(db.open_tree("rows")?)))?;
+        let db =
+            retry_while_in_use(|| catch_sled_panic(|| config.open().map_err(|error| map_open_error(path, error))))?;
+        let tree = catch_sled_panic(|| Ok(BufferedTree::new(db.open_tree("rows")?)))?;
         Ok(Disk { tree, db, path: path.to_owned() })
     }
 
@@ -58,13 +59,13 @@ impl Disk {
     }
 
     /// A value, put together from its parts.
-    pub(crate) fn value(&self, key: &[u8]) -> Result<Option<IVec>, StoreError> {
-        self.tree.get(key)?.map(|first| self.whole(key, first)).transpose()
+    pub(crate) fn read_value(&self, key: &[u8]) -> Result<Option<IVec>, StoreError> {
+        self.tree.get(key)?.map(|first| self.join_parts(key, first)).transpose()
     }
 
     /// The value whose first part is this one.
-    fn whole(&self, key: &[u8], first: IVec) -> Result<IVec, StoreError> {
-        let parts = parts(&first);
+    fn join_parts(&self, key: &[u8], first: IVec) -> Result<IVec, StoreError> {
+        let parts = count_parts(&first);
         if parts == 1 {
             return Ok(first);
         }
@@ -79,14 +80,14 @@ impl Disk {
     }
 
     /// Reads the block of changes that contains a revision. It is empty once the block's removal has reached sled.
-    pub(crate) fn block(&self, revision: Revision) -> Result<Vec<Change>, StoreError> {
+    pub(crate) fn read_change_block(&self, revision: Revision) -> Result<Vec<Change>, StoreError> {
         // The parts of a long value come after its key, and have longer keys.
         let within = |changes: usize| {
             self.tree.last_appended(&changes_key(revision.saturating_sub(changes as u64 - 1)), &changes_key(revision))
         };
         let found = within(BLOCK_CHANGES).transpose().or_else(|| within(BLOCK_CHANGES_MAX).transpose());
         let Some((key, first)) = found.transpose()? else { return Ok(Vec::new()) };
-        let value = match self.whole(&key, first) {
+        let value = match self.join_parts(&key, first) {
             // It was dropped from the history while its parts were read.
             Err(StoreError::Damaged(_)) if self.tree.get(&key)?.is_none() => return Ok(Vec::new()),
             value => value?,
@@ -94,7 +95,7 @@ impl Disk {
         let changes: Vec<Change> = decode_value(Kind::Changes, &key, &value)?;
         let (first, last) =
             (changes.first().map(|change| change.revision), changes.last().map(|change| change.revision));
-        if first != revision_of(&key)
+        if first != revision_in_key(&key)
             || last.zip(first).map(|(last, first)| last - first + 1) != Some(changes.len() as u64)
         {
             return Err(StoreError::Damaged(format!("{} holds changes {first:?} to {last:?}", key_text(&key))));
@@ -105,11 +106,11 @@ impl Disk {
     /// Loads all rows. Checks that each of them decodes to what its key names, and that the store's metadata agrees
     /// with their number and digest.
     pub(crate) fn load(&self) -> Result<Loaded, StoreError> {
-        guard(|| self.load_unguarded())
+        catch_sled_panic(|| self.load_unguarded())
     }
 
     fn load_unguarded(&self) -> Result<Loaded, StoreError> {
-        let meta = self.meta()?;
+        let meta = self.read_meta()?;
         meta.check_rules()?;
         // One thread reads and decodes while this one makes the ledger.
         let (kinds, ledger) = std::thread::scope(|scope| {
@@ -127,7 +128,7 @@ impl Disk {
             let (clock, record) = (ledger.tables().clock().rules, meta.rules);
             return Err(StoreError::Damaged(format!("rows are at version {clock}, metadata at version {record}")));
         }
-        let tail = self.tail(&meta)?;
+        let tail = self.read_unindexed_pairs(&meta)?;
         Ok(Loaded { ledger, meta, kinds, tail })
     }
 
@@ -136,7 +137,7 @@ impl Disk {
     fn read_rows(&self, meta: &Meta, sender: SyncSender<Vec<(Key, Row)>>) -> Result<KindDigests, StoreError> {
         let (mut count, mut digest, mut kinds) = (0, 0u128, KindDigests::default());
         let (mut rows, mut buffer) = (Vec::new(), Vec::new());
-        self.each_row(ROWS..ROWS_END, |key, value| {
+        self.for_each_row(ROWS..ROWS_END, |key, value| {
             rows.push(decode_row(key, value)?);
             let of_row = row_digest(key, value, &mut buffer);
             (count, digest) = (count + 1, digest.wrapping_add(of_row));
@@ -148,11 +149,11 @@ impl Disk {
             Ok(())
         })?;
         drop(sender.send(rows));
-        self.compare(meta, count, digest)?;
+        self.check_against_meta(meta, count, digest)?;
         Ok(kinds)
     }
 
-    fn meta(&self) -> Result<Meta, StoreError> {
+    fn read_meta(&self) -> Result<Meta, StoreError> {
         match self.tree.get(META)? {
             Some(bytes) => decode_value(Kind::Meta, META, &bytes),
             None => Ok(Meta::empty()),
@@ -160,7 +161,7 @@ impl Disk {
     }
 
     /// Reads all rows whose keys begin with one of these bytes. Each value is put together from its parts.
-    pub(super) fn each_row(
+    pub(super) fn for_each_row(
         &self,
         first: Range<u8>,
         mut each: impl FnMut(&[u8], &[u8]) -> Result<(), StoreError>,
@@ -171,7 +172,7 @@ impl Disk {
             let (key, first) = item?;
             whole.clear();
             whole.extend_from_slice(&first);
-            for number in 1..parts(&first) {
+            for number in 1..count_parts(&first) {
                 let (next, part) = items.next().transpose()?.unwrap_or_default();
                 if next != part_key(&key, number) {
                     return Err(StoreError::Damaged(format!("part {number} of {} is missing", key_text(&key))));
@@ -185,24 +186,24 @@ impl Disk {
 
     /// Checks the rows and the history against the store's metadata, and returns that record.
     pub(super) fn check(&self) -> Result<Meta, StoreError> {
-        guard(|| {
-            let meta = self.meta()?;
+        catch_sled_panic(|| {
+            let meta = self.read_meta()?;
             let (mut rows, mut digest, mut buffer) = (0, 0u128, Vec::new());
-            self.each_row(ROWS..ROWS_END, |key, value| {
+            self.for_each_row(ROWS..ROWS_END, |key, value| {
                 rows += 1;
                 digest = digest.wrapping_add(row_digest(key, value, &mut buffer));
                 Ok(())
             })?;
-            self.compare(&meta, rows, digest)?;
-            self.read_history()?;
+            self.check_against_meta(&meta, rows, digest)?;
+            self.verify_history_pages()?;
             Ok(meta)
         })
     }
 
     pub(super) fn digest_of_kind(&self, tag: u8) -> Result<u128, StoreError> {
-        guard(|| {
+        catch_sled_panic(|| {
             let (mut digest, mut buffer) = (0u128, Vec::new());
-            self.each_row(ROWS + tag..ROWS + tag + 1, |key, value| {
+            self.for_each_row(ROWS + tag..ROWS + tag + 1, |key, value| {
                 digest = digest.wrapping_add(row_digest(key, value, &mut buffer));
                 Ok(())
             })?;
@@ -211,23 +212,23 @@ impl Disk {
     }
 
     /// Reads the history and its index. sled 0.34.7 checks every page that it reads (`logger::read_message`).
-    pub(super) fn read_history(&self) -> Result<(), StoreError> {
+    pub(super) fn verify_history_pages(&self) -> Result<(), StoreError> {
         let (trail, feed) = ([TRAIL]..[ROWS], [CHANGES]..[INDEX + 1]);
-        guard(|| self.tree.range(trail)?.chain(self.tree.range(feed)?).try_for_each(|item| item.map(drop)))
+        catch_sled_panic(|| self.tree.range(trail)?.chain(self.tree.range(feed)?).try_for_each(|item| item.map(drop)))
     }
 
     /// The pairs of the changes that the stored index does not cover.
-    fn tail(&self, meta: &Meta) -> Result<Vec<IndexPair>, StoreError> {
+    fn read_unindexed_pairs(&self, meta: &Meta) -> Result<Vec<IndexPair>, StoreError> {
         let mut tail = Vec::new();
         let mut text = String::new();
         let mut next = meta.indexed.max(meta.history.first);
         while next < meta.history.next {
-            let block = self.block(next)?;
+            let block = self.read_change_block(next)?;
             if block.is_empty() {
                 return Err(StoreError::Damaged(format!("change {next} is missing")));
             }
             for change in block.iter().filter(|change| change.revision >= next) {
-                hashes(change, &mut text, |hash| tail.push((hash, change.revision)));
+                for_each_index_hash(change, &mut text, |hash| tail.push((hash, change.revision)));
             }
             next = block.last().map_or(next, |change| change.revision) + 1;
         }
@@ -235,7 +236,7 @@ impl Disk {
     }
 
     /// Checks the store's metadata against the rows and the history.
-    fn compare(&self, meta: &Meta, rows: u64, digest: u128) -> Result<(), StoreError> {
+    fn check_against_meta(&self, meta: &Meta, rows: u64, digest: u128) -> Result<(), StoreError> {
         if (meta.rows, meta.digest) != (rows, digest) {
             return Err(StoreError::Damaged(format!(
                 "found {rows} rows with digest {digest:032x}, expected {} with {:032x}",
@@ -245,13 +246,13 @@ impl Disk {
         let kept = meta.history;
         let begins = |from: Revision| {
             let first = self.tree.range(&changes_key(from)[..]..&[INDEX][..])?.next().transpose()?;
-            Ok::<_, StoreError>(first.and_then(|(key, _)| revision_of(&key)))
+            Ok::<_, StoreError>(first.and_then(|(key, _)| revision_in_key(&key)))
         };
         let right = if kept.count() == 0 {
             begins(0)?.is_none()
         } else {
-            let ends = self.block(kept.last())?.last().map(|change| change.revision) == Some(kept.last());
-            ends && !self.block(kept.first)?.is_empty() && begins(kept.next)?.is_none()
+            let ends = self.read_change_block(kept.last())?.last().map(|change| change.revision) == Some(kept.last());
+            ends && !self.read_change_block(kept.first)?.is_empty() && begins(kept.next)?.is_none()
         };
         if right { Ok(()) } else { Err(StoreError::Damaged(format!("the history does not match {kept:?}"))) }
     }
@@ -276,7 +277,7 @@ impl Disk {
 
 /// Tries for a second to open something that is in use. A process that ends keeps its locks for a moment, and so do
 /// sled's threads after a database was closed.
-pub(super) fn patiently<T>(mut attempt: impl FnMut() -> Result<T, StoreError>) -> Result<T, StoreError> {
+pub(super) fn retry_while_in_use<T>(mut attempt: impl FnMut() -> Result<T, StoreError>) -> Result<T, StoreError> {
     for _ in 0..100 {
         match attempt() {
             Err(StoreError::InUse { .. }) => std::thread::sleep(Duration::from_millis(10)),
@@ -287,7 +288,7 @@ pub(super) fn patiently<T>(mut attempt: impl FnMut() -> Result<T, StoreError>) -
 }
 
 /// sled 0.34.7 has no error of its own for a database that is locked (`Config::try_lock`).
-fn in_use_or(path: &Path, error: sled::Error) -> StoreError {
+fn map_open_error(path: &Path, error: sled::Error) -> StoreError {
     match &error {
         sled::Error::Io(io) if io.to_string().contains("could not acquire lock") => {
             StoreError::InUse { dir: path.to_owned() }
@@ -323,7 +324,7 @@ pub(crate) fn sync_path(path: &Path) -> Result<(), StoreError> {
 }
 
 /// Turns a panic in sled into an error.
-pub(super) fn guard<T>(work: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
+pub(super) fn catch_sled_panic<T>(work: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
@@ -332,7 +333,7 @@ pub(super) fn guard<T>(work: impl FnOnce() -> Result<T, StoreError>) -> Result<T
 }
 
 /// How many parts a value has, by its first part.
-pub(crate) fn parts(first: &[u8]) -> u16 {
+pub(crate) fn count_parts(first: &[u8]) -> u16 {
     if first.len() < PART_BYTES {
         return 1;
     }
@@ -341,7 +342,7 @@ pub(crate) fn parts(first: &[u8]) -> u16 {
 }
 
 /// The keys and values under which a whole value is stored.
-pub(super) fn in_parts<'a>(key: &'a [u8], value: &'a [u8]) -> impl Iterator<Item = (IVec, IVec)> + 'a {
+pub(super) fn split_into_parts<'a>(key: &'a [u8], value: &'a [u8]) -> impl Iterator<Item = (IVec, IVec)> + 'a {
     let key_of = move |number| if number == 0 { IVec::from(key) } else { part_key(key, number).into() };
     (0u16..).zip(value.chunks(PART_BYTES)).map(move |(number, part)| (key_of(number), part.into()))
 }
@@ -392,7 +393,7 @@ mod tests {
         disk.tree.write([((&changes_key(1)).into(), Some(value.into()))].into()).expect("it is written");
         disk.flush().expect("it is written");
         for revision in 0..=17 {
-            let found = disk.block(revision).expect("it is sound").len();
+            let found = disk.read_change_block(revision).expect("it is sound").len();
             assert_eq!(found, if (1..=16).contains(&revision) { 16 } else { 0 }, "change {revision}");
         }
     }

@@ -1,12 +1,12 @@
 //! Appends changes to the feed, and hands the oldest to the audit trail. Up to [`BLOCK_CHANGES`] changes of one entry
 //! share one value, a *block*.
 
-use super::batch::{StagedBatch, unwritable};
-use super::concern::{IndexPair, hashes};
+use super::batch::{StagedBatch, value_error};
 use super::disk::{BLOCK_CHANGES, Disk};
 use super::error::StoreError;
 use super::key::changes_key;
 use super::meta::Meta;
+use super::search_keys::{IndexPair, for_each_index_hash};
 use super::trail::Trail;
 use crate::codec::{self, Kind};
 use crate::{Change, Ledger, Millis, Revision, rules};
@@ -34,7 +34,7 @@ impl Bounds {
     /// Moves the whole feed to the trail, and drops nothing.
     pub(super) const NO_FEED: Bounds = Bounds { rows: 0, total: u64::MAX, since: 0, begins_trail: true };
 
-    pub(super) fn of(ledger: &Ledger) -> Bounds {
+    pub(super) fn from_ledger(ledger: &Ledger) -> Bounds {
         let (settings, clock) = (ledger.tables().settings(), ledger.tables().clock());
         let (rows, since) = (settings.history_rows, clock.time.saturating_sub(settings.history_age));
         Bounds { rows, total: 2 * rows, since, begins_trail: rules::keeps_audit_trail(clock.rules) }
@@ -45,7 +45,7 @@ impl Bounds {
 #[derive(Debug, Default)]
 pub(super) struct Feed {
     /// The pairs that this entry's changes add to the index.
-    pub(super) found: Vec<IndexPair>,
+    pub(super) index_pairs: Vec<IndexPair>,
     /// Whether the last entry has left trimming to the next.
     pub(super) has_trim_backlog: bool,
     /// The block of the oldest change kept, if it was read already.
@@ -56,13 +56,13 @@ pub(super) struct Feed {
 
 impl Feed {
     /// Adds an entry's changes to the batch.
-    pub(super) fn put(
+    pub(super) fn stage_changes(
         &mut self,
         staged: &mut StagedBatch<'_>,
         changes: &[Change],
         meta: &mut Meta,
     ) -> Result<(), StoreError> {
-        self.found.clear();
+        self.index_pairs.clear();
         for block in changes.chunks(BLOCK_CHANGES) {
             let first = meta.history.next;
             for change in block {
@@ -70,11 +70,11 @@ impl Feed {
                 if revision != next {
                     return Err(StoreError::Damaged(format!("found change {revision}, expected {next}")));
                 }
-                hashes(change, &mut self.text, |hash| self.found.push((hash, revision)));
+                for_each_index_hash(change, &mut self.text, |hash| self.index_pairs.push((hash, revision)));
                 meta.history.next += 1;
             }
             self.buffer.clear();
-            codec::encode_into(Kind::Changes, block, &mut self.buffer).map_err(unwritable(&first))?;
+            codec::encode_into(Kind::Changes, block, &mut self.buffer).map_err(value_error(&first))?;
             staged.put_new(&changes_key(first), &self.buffer);
         }
         Ok(())
@@ -105,7 +105,7 @@ impl Feed {
             }
             let change = self.oldest(staged.disk, first)?;
             if bounds.begins_trail || trail.head.is_some() {
-                trail.take(staged, change, bounds.since)?;
+                trail.append_change(staged, change, bounds.since)?;
             } else {
                 lost += u64::from(change.at >= bounds.since);
             }
@@ -128,7 +128,7 @@ impl Feed {
     fn oldest(&mut self, disk: &Disk, first: Revision) -> Result<&Change, StoreError> {
         let nth = |changes: &[Change]| changes.iter().position(|change| change.revision == first);
         if nth(&self.oldest).is_none() {
-            self.oldest = disk.block(first)?;
+            self.oldest = disk.read_change_block(first)?;
         }
         let nth = nth(&self.oldest).ok_or_else(|| StoreError::Damaged(format!("change {first} is missing")))?;
         Ok(&self.oldest[nth])

@@ -13,13 +13,13 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sled::{IVec, Tree};
 
-use super::batch::unwritable;
-use super::disk::{guard, in_parts, parts, row_digest};
+use super::batch::value_error;
+use super::disk::{catch_sled_panic, count_parts, row_digest, split_into_parts};
 use super::error::StoreError;
-use super::files::copy_files;
 use super::index::RUN_CHANGES;
 use super::key::{CHANGES, INDEX, META, ROWS, ROWS_END, part_key};
 use super::meta::{Extent, Meta};
+use super::scrub::copy_files;
 use super::snapshot::{self, SnapshotInfo};
 use crate::codec::{self, Kind};
 use crate::command::{Contiguity, Kubelet, RangeSpec, Retention, Selector, Subnet};
@@ -58,7 +58,7 @@ pub fn database(dir: &Path) -> Result<Option<PathBuf>, StoreError> {
     let (mut file, mut window) = (File::open(&path).map_err(StoreError::io("open", &path))?, Vec::new());
     while (&mut file).take(WINDOW_BYTES).read_to_end(&mut window).map_err(StoreError::io("read", &path))? > 0 {
         let mut starts = (0..window.len()).filter(|at| window[*at] == Kind::Meta as u8);
-        if starts.any(|at| begins_with::<Record>(Kind::Meta, &window[at..])) {
+        if starts.any(|at| starts_with_frame::<Record>(Kind::Meta, &window[at..])) {
             return Ok(Some(database));
         }
         window.drain(..window.len().saturating_sub(RECORD_BYTES_MAX));
@@ -71,10 +71,10 @@ pub fn is_snapshot(path: &Path) -> bool {
     let mut start = Vec::new();
     let read = File::open(path).and_then(|file| file.take(RECORD_BYTES_MAX as u64).read_to_end(&mut start));
     let header = start.get(snapshot::HEADER_AT..).filter(|_| read.is_ok());
-    header.is_some_and(|header| begins_with::<(Record, Revision)>(Kind::SnapshotHeader, header))
+    header.is_some_and(|header| starts_with_frame::<(Record, Revision)>(Kind::SnapshotHeader, header))
 }
 
-fn begins_with<T: DeserializeOwned>(kind: Kind, bytes: &[u8]) -> bool {
+fn starts_with_frame<T: DeserializeOwned>(kind: Kind, bytes: &[u8]) -> bool {
     let frame = codec::frame_bytes(bytes).filter(|length| *length <= RECORD_BYTES_MAX).and_then(|end| bytes.get(..end));
     frame.is_some_and(|frame| codec::decode_version::<T>(kind, 1, frame).is_ok())
 }
@@ -83,7 +83,7 @@ fn begins_with<T: DeserializeOwned>(kind: Kind, bytes: &[u8]) -> bool {
 /// sled opens a copy at `scratch`, which the caller removes.
 pub fn convert(database: &Path, scratch: &Path, snapshot: &Path) -> Result<SnapshotInfo, StoreError> {
     copy_files(database, scratch)?;
-    guard(|| {
+    catch_sled_panic(|| {
         let db = sled::Config::new().path(scratch).cache_capacity(16 << 20).flush_every_ms(None).open()?;
         let tree = db.open_tree("rows")?;
         let record = tree.get(META)?.ok_or_else(|| StoreError::Damaged("the store is empty".to_owned()))?;
@@ -100,7 +100,7 @@ pub fn convert(database: &Path, scratch: &Path, snapshot: &Path) -> Result<Snaps
         let indexed = (history.first - 1) / RUN_CHANGES * RUN_CHANGES + 1;
         let meta = Meta { position, digest: digest_of(&new), rows: new.len() as u64, history, indexed, rules: 1 };
         let info = SnapshotInfo { meta, revision: history.last() };
-        let rows = new.iter().flat_map(|(key, row)| in_parts(key, row)).map(Ok);
+        let rows = new.iter().flat_map(|(key, row)| split_into_parts(key, row)).map(Ok);
         snapshot::write_all(snapshot, &info, rows.chain(tree.range([CHANGES]..[INDEX]).map(|item| Ok(item?))))?;
         Ok(info)
     })
@@ -113,7 +113,7 @@ fn read_rows(tree: &Tree) -> Result<Rows, StoreError> {
     let (mut rows, mut items) = (Rows::new(), tree.range([ROWS]..[ROWS_END]));
     while let Some((key, first)) = items.next().transpose()? {
         let mut whole = first.to_vec();
-        for number in 1..parts(&first) {
+        for number in 1..count_parts(&first) {
             // A missing part fails the digest.
             let part = items.next().transpose()?.filter(|(next, _)| *next == part_key(&key, number));
             whole.extend_from_slice(&part.map_or_else(IVec::default, |(_, part)| part));
@@ -124,18 +124,18 @@ fn read_rows(tree: &Tree) -> Result<Rows, StoreError> {
 }
 
 fn decode<T: DeserializeOwned>(kind: Kind, key: &[u8], value: &[u8]) -> Result<T, StoreError> {
-    codec::decode_version(kind, 1, value).map_err(unwritable(&key.escape_ascii().to_string()))
+    codec::decode_version(kind, 1, value).map_err(value_error(&key.escape_ascii().to_string()))
 }
 
 /// A row of format 0, which begins with the number of its kind.
-fn row<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<T, StoreError> {
+fn decode_old_row<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<T, StoreError> {
     decode::<(u32, T)>(Kind::Row, key, value).map(|(_, row)| row)
 }
 
 /// Adds a row of format 1. Its key has another first byte than in format 0, and the same rest.
-fn put(rows: &mut Rows, tag: u8, key: &[u8], row: &impl Serialize) -> Result<(), StoreError> {
+fn put_new_row(rows: &mut Rows, tag: u8, key: &[u8], row: &impl Serialize) -> Result<(), StoreError> {
     let mut value = Vec::new();
-    codec::encode_version_into(Kind::Row, 1, row, &mut value).map_err(unwritable(&key))?;
+    codec::encode_version_into(Kind::Row, 1, row, &mut value).map_err(value_error(&key))?;
     rows.insert([&[tag], &key[1..]].concat(), value);
     Ok(())
 }
@@ -148,61 +148,68 @@ fn convert_rows(old: &Rows) -> Result<Rows, StoreError> {
     let mut settings: (Policy, u32, u64, Millis) = (policy, default_capacity, history_rows, history_age);
     for (key, value) in old {
         match key[0] {
-            0x10 => put(&mut new, 0x10, key, &(row::<(Revision, Millis, Revision)>(key, value)?, 1u32))?,
-            0x11 => settings = row(key, value)?,
+            0x10 => {
+                put_new_row(&mut new, 0x10, key, &(decode_old_row::<(Revision, Millis, Revision)>(key, value)?, 1u32))?
+            }
+            0x11 => settings = decode_old_row(key, value)?,
             0x12 => {
-                let (source, wanted, usable, waiting, stamp, used): Pool = row(key, value)?;
+                let (source, wanted, usable, waiting, stamp, used): Pool = decode_old_row(key, value)?;
                 ranges.extend(usable.iter().map(|range| (*range, wanted.0.clone(), wanted.5)));
                 let (strict, tenants) = (false, (Selector::default(), None::<u32>));
-                put(&mut new, 0x12, key, &(source, (wanted, strict, tenants), usable, waiting, stamp))?;
-                put(&mut new, 0x13, key, &used)?;
+                put_new_row(&mut new, 0x12, key, &(source, (wanted, strict, tenants), usable, waiting, stamp))?;
+                put_new_row(&mut new, 0x13, key, &used)?;
             }
             0x13 => {
-                let retired: (Vec<Range>, Millis, Stamp) = row(key, value)?;
+                let retired: (Vec<Range>, Millis, Stamp) = decode_old_row(key, value)?;
                 if let Some(crate::Key::Retired(pool)) = super::decode_key(&[&[0x14], &key[1..]].concat()) {
                     ranges.extend(retired.0.iter().map(|range| (*range, pool.clone(), retired.1)));
                 }
-                put(&mut new, 0x14, key, &retired)?;
+                put_new_row(&mut new, 0x14, key, &retired)?;
             }
-            0x14 => put(&mut new, 0x15, key, &row::<(PoolId, Holder, Stamp)>(key, value)?)?,
+            0x14 => put_new_row(&mut new, 0x15, key, &decode_old_row::<(PoolId, Holder, Stamp)>(key, value)?)?,
             0x15 => {
-                let (until, former): (Millis, Holder) = row(key, value)?;
+                let (until, former): (Millis, Holder) = decode_old_row(key, value)?;
                 let cooling = super::decode_key(&[&[0x16], &key[1..]].concat());
                 let has = |range: &Range| matches!(cooling, Some(crate::Key::Cooling(it)) if range.contains(it));
                 // An address that no pool has cannot be allocated, so it has nothing to cool down for.
                 if let Some((_, pool, cool_down)) = ranges.iter().find(|(range, ..)| has(range)) {
-                    put(&mut new, 0x16, key, &(until.saturating_sub(*cool_down), Some(until), false, former, pool))?;
+                    put_new_row(
+                        &mut new,
+                        0x16,
+                        key,
+                        &(until.saturating_sub(*cool_down), Some(until), false, former, pool),
+                    )?;
                 }
             }
             0x16 => {
-                let (source, uid, spec, when_deleted, waiting, stamp): Reservation = row(key, value)?;
+                let (source, uid, spec, when_deleted, waiting, stamp): Reservation = decode_old_row(key, value)?;
                 // The limit is new, and must not refuse what is there.
                 max_replicas = max_replicas.max(spec.as_ref().map_or(0, |spec| spec.1.min(100_000)));
                 let (spec, pending) = (spec.map(|spec| (spec, BTreeMap::<Name, Name>::new())), None::<()>);
-                put(&mut new, 0x17, key, &(source, uid, spec, when_deleted, waiting, stamp, pending))?;
+                put_new_row(&mut new, 0x17, key, &(source, uid, spec, when_deleted, waiting, stamp, pending))?;
             }
             0x17 => {
-                let (pod, until, stamp, left): Ordinal = row(key, value)?;
+                let (pod, until, stamp, left): Ordinal = decode_old_row(key, value)?;
                 let retained = until.map(|until| (until, until.saturating_sub(stamp.at)));
-                put(&mut new, 0x18, key, &(pod, retained, stamp, left))?;
+                put_new_row(&mut new, 0x18, key, &(pod, retained, stamp, left))?;
             }
             0x18 => {
-                let (egress, rest, stamp): Egress = row(key, value)?;
-                put(&mut new, 0x19, key, &(egress, stamp))?;
+                let (egress, rest, stamp): Egress = decode_old_row(key, value)?;
+                put_new_row(&mut new, 0x19, key, &(egress, stamp))?;
                 if !rest.is_empty() {
-                    put(&mut new, 0x1a, key, &rest)?;
+                    put_new_row(&mut new, 0x1a, key, &rest)?;
                 }
             }
-            0x19 => put(&mut new, 0x1b, key, &row::<(Name, Name, bool, Stamp)>(key, value)?)?,
+            0x19 => put_new_row(&mut new, 0x1b, key, &decode_old_row::<(Name, Name, bool, Stamp)>(key, value)?)?,
             0x1a => {
-                let (source, uid, labels, ready, capacity, drained, stamp): Node = row(key, value)?;
+                let (source, uid, labels, ready, capacity, drained, stamp): Node = decode_old_row(key, value)?;
                 let (kubelet, fenced) = (if ready { Kubelet::Ready } else { Kubelet::Silent }, false);
                 let node = (source, uid, labels, ready, capacity, drained, kubelet, stamp.at, fenced, stamp);
-                put(&mut new, 0x1c, key, &node)?;
+                put_new_row(&mut new, 0x1c, key, &node)?;
             }
             0x1b => {
-                let ((mode, complete, rest), restored) = (row::<Adoption>(key, value)?, false);
-                put(&mut new, 0x1d, key, &(mode, complete, restored, rest))?;
+                let ((mode, complete, rest), restored) = (decode_old_row::<Adoption>(key, value)?, false);
+                put_new_row(&mut new, 0x1d, key, &(mode, complete, restored, rest))?;
             }
             _ => return Err(StoreError::Damaged(format!("{} is not a row key", key.escape_ascii()))),
         }
@@ -211,7 +218,7 @@ fn convert_rows(old: &Rows) -> Result<Rows, StoreError> {
     if old.contains_key(&[0x11][..]) || max_replicas != default.max_replicas {
         let added =
             (max_replicas, default.unready_share, default.entry_changes, default.rules_hold, default.lost_pod_age);
-        put(&mut new, 0x11, &[0x11], &(settings, added))?;
+        put_new_row(&mut new, 0x11, &[0x11], &(settings, added))?;
     }
     Ok(new)
 }

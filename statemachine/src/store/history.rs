@@ -7,7 +7,7 @@ use std::ops::Bound;
 
 use super::disk::Disk;
 use super::error::StoreError;
-use super::interval::{Edge, Interval, Slot, Subject, Whose};
+use super::interval::{Edge, Interval, SearchKey, Slot, Subject};
 use super::meta::Extent;
 use super::trail::Record;
 use super::{Store, index};
@@ -21,7 +21,7 @@ use crate::{Change, Millis, Revision, Tables};
 /// entries may have to wait.
 const ROWS_AT_A_TIME: usize = 256;
 
-fn changes(disk: &Disk, kept: Extent, after: Revision, limit: usize) -> Result<Vec<Change>, StoreError> {
+fn read_changes(disk: &Disk, kept: Extent, after: Revision, limit: usize) -> Result<Vec<Change>, StoreError> {
     let too_old = || StoreError::TooOld { after, oldest: kept.first, newest: kept.last() };
     if after >= kept.last() {
         return Ok(Vec::new());
@@ -32,7 +32,7 @@ fn changes(disk: &Disk, kept: Extent, after: Revision, limit: usize) -> Result<V
     let mut found = Vec::new();
     let mut next = after + 1;
     while found.len() < limit && next < kept.next {
-        let block = disk.block(next)?;
+        let block = disk.read_change_block(next)?;
         let from = block.iter().position(|change| change.revision == next);
         // It was dropped from the history after `kept` was read.
         let Some(from) = from else { return Err(too_old()) };
@@ -62,7 +62,7 @@ impl Search {
         Search { before, limit, at: None, is_recent: false }
     }
 
-    fn wants(&self, from: &Edge, to: Option<&Edge>) -> bool {
+    fn matches_interval(&self, from: &Edge, to: Option<&Edge>) -> bool {
         // An interval excludes its end, unless it began in the same millisecond.
         let includes = |at| from.at == at || (from.at < at && to.is_none_or(|to| at < to.at));
         self.before.is_none_or(|before| from.revision < before) && self.at.is_none_or(includes)
@@ -70,7 +70,7 @@ impl Search {
 }
 
 /// Pairs the ends of intervals with their beginnings. It gets the records the latest first.
-struct Pairing {
+struct IntervalBuilder {
     search: Search,
     found: Vec<Interval>,
     /// The ends whose beginning has not come yet.
@@ -78,10 +78,10 @@ struct Pairing {
     /// The ends whose beginning was dropped.
     orphans: Vec<Record>,
     /// The slots with a beginning that has no end.
-    lasting: BTreeSet<Slot>,
+    unended: BTreeSet<Slot>,
 }
 
-impl Pairing {
+impl IntervalBuilder {
     fn add(&mut self, record: Record) {
         let slot = record.subject.slot();
         if !record.begins {
@@ -92,9 +92,9 @@ impl Pairing {
         }
         let to = self.open.remove(&slot).map(|end| end.edge);
         if to.is_none() {
-            self.lasting.insert(slot);
+            self.unended.insert(slot);
         }
-        if !self.is_full() && self.search.wants(&record.edge, to.as_ref()) {
+        if !self.is_full() && self.search.matches_interval(&record.edge, to.as_ref()) {
             self.found.push(Interval { subject: record.subject, from: Some(record.edge), to });
         }
     }
@@ -123,7 +123,7 @@ impl Store {
     /// the latest, or one that this replica has yet to reach. [`StoreError::TooOld`] if the first of them is no longer
     /// kept.
     pub fn changes(&self, after: Revision, limit: usize) -> Result<Vec<Change>, StoreError> {
-        changes(&self.disk.read(), self.history_extent(), after, limit)
+        read_changes(&self.disk.read(), self.history_extent(), after, limit)
     }
 
     /// The intervals in which an address was held, hosted or attached, latest first.
@@ -137,7 +137,7 @@ impl Store {
         before: Option<Revision>,
         limit: usize,
     ) -> Result<Vec<Interval>, StoreError> {
-        self.intervals(Whose::Address(address), Search::page(before, limit))
+        self.intervals(SearchKey::Address(address), Search::page(before, limit))
     }
 
     /// The intervals of an owner, paged like [`Store::history_of_address`]. The owner is named by the text that
@@ -148,47 +148,50 @@ impl Store {
         before: Option<Revision>,
         limit: usize,
     ) -> Result<Vec<Interval>, StoreError> {
-        self.intervals(Whose::Owner(owner), Search::page(before, limit))
+        self.intervals(SearchKey::Owner(owner), Search::page(before, limit))
     }
 
     /// The intervals of an address or an owner, the latest first, and last those whose beginning is not known.
-    pub fn intervals(&self, whose: Whose<'_>, search: Search) -> Result<Vec<Interval>, StoreError> {
+    pub fn intervals(&self, search_key: SearchKey<'_>, search: Search) -> Result<Vec<Interval>, StoreError> {
         // The page before ended among those without a beginning.
         if search.before == Some(0) {
             return Ok(Vec::new());
         }
-        let (found, open, orphans, lasting) = Default::default();
-        let mut pairing = Pairing { search, found, open, orphans, lasting };
+        let (found, open, orphans, unended) = Default::default();
+        let mut pairing = IntervalBuilder { search, found, open, orphans, unended };
         let disk = self.disk.read();
         let (mut block, mut reached) = (Vec::<Change>::new(), self.history_extent().next);
-        for revision in self.found(&disk, whose.hash())?.into_iter().rev() {
+        for revision in self.find_indexed_revisions(&disk, search_key.hash())?.into_iter().rev() {
             if pairing.is_full() {
                 return Ok(pairing.found);
             }
             if block.first().is_none_or(|change| change.revision > revision) {
-                block = disk.block(revision)?;
+                block = disk.read_change_block(revision)?;
             }
             // If this change has left the feed meanwhile, so have all before it.
             let Some(change) = block.iter().find(|change| change.revision == revision) else { break };
-            Record::of(change).rev().filter(|record| whose.is(&record.subject)).for_each(|record| pairing.add(record));
+            Record::from_change(change)
+                .rev()
+                .filter(|record| search_key.matches_subject(&record.subject))
+                .for_each(|record| pairing.add(record));
             reached = revision;
         }
         if !search.is_recent {
-            self.walk_trail(&disk, whose, reached, |record| pairing.add(record))?;
+            self.walk_trail(&disk, search_key, reached, |record| pairing.add(record))?;
         }
         drop(disk);
-        self.add_lasting(whose, &mut pairing);
+        self.add_open_intervals_from_rows(search_key, &mut pairing);
         Ok(pairing.finish())
     }
 
     /// The revisions that the index has for a hash, ascending.
-    fn found(&self, disk: &Disk, hash: u32) -> Result<Vec<Revision>, StoreError> {
+    fn find_indexed_revisions(&self, disk: &Disk, hash: u32) -> Result<Vec<Revision>, StoreError> {
         // The tail comes before the stored runs. So a pair that moves from here to there meanwhile is found twice, not
         // missed.
         let mut revisions: Vec<Revision> =
             self.tail.read().iter().filter(|found| found.0 == hash).map(|found| found.1).collect();
         let first = self.history_extent().first;
-        index::find(disk, hash, first, &mut revisions)?;
+        index::find_revisions(disk, hash, first, &mut revisions)?;
         revisions.retain(|revision| *revision >= first);
         revisions.sort_unstable();
         revisions.dedup();
@@ -196,33 +199,39 @@ impl Store {
     }
 
     /// Adds the open intervals whose beginning was trimmed, which only the rows record.
-    fn add_lasting(&self, whose: Whose<'_>, pairing: &mut Pairing) {
+    fn add_open_intervals_from_rows(&self, search_key: SearchKey<'_>, pairing: &mut IntervalBuilder) {
         let oldest = self.history_extent().first;
         if oldest == 1 {
             return;
         }
         let mut add = |subject: Subject, stamp: Stamp| {
-            let from = Edge::of_stamp(stamp);
-            let is_wanted = stamp.revision < oldest && whose.is(&subject) && pairing.search.wants(&from, None);
-            if is_wanted && !pairing.lasting.contains(&subject.slot()) {
+            let from = Edge::from_stamp(stamp);
+            let is_wanted = stamp.revision < oldest
+                && search_key.matches_subject(&subject)
+                && pairing.search.matches_interval(&from, None);
+            if is_wanted && !pairing.unended.contains(&subject.slot()) {
                 pairing.found.push(Interval { subject, from: Some(from), to: None });
             }
         };
-        if let Whose::Address(address) = &whose {
+        if let SearchKey::Address(address) = &search_key {
             self.read(|ledger| {
                 let tables = ledger.tables();
-                tables.grants().get(address).into_iter().for_each(|row| add(held(*address, &row), row.stamp));
-                tables.placements().get(address).into_iter().for_each(|row| add(carried(*address, row), row.stamp));
+                tables.grants().get(address).into_iter().for_each(|row| add(held_subject(*address, &row), row.stamp));
+                tables
+                    .placements()
+                    .get(address)
+                    .into_iter()
+                    .for_each(|row| add(hosted_subject(*address, row), row.stamp));
                 for (id, row) in ledger.attachments_of(*address) {
-                    attached(id, row, &mut add);
+                    for_each_attached_subject(id, row, &mut add);
                 }
             });
             return;
         }
-        self.scan(Tables::grants, |address, row| add(held(*address, row), row.stamp));
-        self.scan(Tables::placements, |address, row| add(carried(*address, row), row.stamp));
-        self.scan(Tables::attachments, |id, row| attached(id, row, &mut add));
-        self.scan(Tables::ordinals, |(id, ordinal), row| {
+        self.scan_table(Tables::grants, |address, row| add(held_subject(*address, row), row.stamp));
+        self.scan_table(Tables::placements, |address, row| add(hosted_subject(*address, row), row.stamp));
+        self.scan_table(Tables::attachments, |id, row| for_each_attached_subject(id, row, &mut add));
+        self.scan_table(Tables::ordinals, |(id, ordinal), row| {
             if let Some(bound) = &row.pod {
                 add(Subject::Bound { id: id.clone(), ordinal: *ordinal, pod: bound.pod.clone() }, row.stamp);
             }
@@ -230,10 +239,10 @@ impl Store {
     }
 
     /// Reads all rows of a table, some at a time, so that entries need not wait until all are read.
-    fn scan<K: Clone, R, T: Table<K, R>>(&self, table: impl Fn(&Tables) -> &T, mut each: impl FnMut(&K, &R)) {
+    fn scan_table<K: Clone, R, T: Table<K, R>>(&self, table: impl Fn(&Tables) -> &T, mut each: impl FnMut(&K, &R)) {
         let mut after = Bound::Unbounded;
         while let Some(last) = self.read(|ledger| {
-            let rows = table(ledger.tables()).copies(after.clone()).take(ROWS_AT_A_TIME);
+            let rows = table(ledger.tables()).iter_from(after.clone()).take(ROWS_AT_A_TIME);
             rows.map(|(key, row)| {
                 each(&key, &row);
                 key
@@ -245,17 +254,17 @@ impl Store {
     }
 }
 
-fn held(address: IpAddr, row: &GrantRow) -> Subject {
+fn held_subject(address: IpAddr, row: &GrantRow) -> Subject {
     Subject::Held { address, pool: row.pool.clone(), holder: row.holder.clone() }
 }
 
-fn carried(address: IpAddr, row: &PlacementRow) -> Subject {
+fn hosted_subject(address: IpAddr, row: &PlacementRow) -> Subject {
     Subject::Carried { address, egress: row.egress.clone(), node: row.node.clone() }
 }
 
 /// Calls `each` for every address of an attachment. The row has the stamp of the last one, and the changes of the
 /// others came right before it: R21.16.
-fn attached(id: &AttachmentId, row: &AttachmentRow, each: &mut impl FnMut(Subject, Stamp)) {
+fn for_each_attached_subject(id: &AttachmentId, row: &AttachmentRow, each: &mut impl FnMut(Subject, Stamp)) {
     for (earlier, it) in (0..).zip(row.addresses.iter().rev()) {
         let stamp = Stamp { revision: row.stamp.revision.saturating_sub(earlier), ..row.stamp };
         each(Subject::Attached { address: it.address, id: id.clone(), pod: row.pod.clone() }, stamp);

@@ -2,7 +2,7 @@
 //!
 //! The index is a set of pairs, each of a hash and the revision of a change. The pairs are sorted in *runs*. A run of
 //! level 0 has the pairs of [`RUN_CHANGES`] changes. It is written when all of these changes are there; until then
-//! their pairs are in memory. [`FAN`] neighbouring runs of one level are merged into one run of the next level. So
+//! their pairs are in memory. [`FAN_IN`] neighbouring runs of one level are merged into one run of the next level. So
 //! there are only about a dozen runs on each level, and a pair is written once for each level.
 //!
 //! A run is stored in pieces of at most [`PIECE_PAIRS`] pairs, and the key of a piece is its first pair. So a search
@@ -14,20 +14,20 @@
 //! Pairs move from lower levels to higher ones, and a search goes in the same direction. So it may find a pair twice,
 //! but never misses one. The index depends on nothing but the entries that were applied.
 
-use super::batch::{StagedBatch, unwritable};
+use super::batch::{StagedBatch, value_error};
 use super::chunks::Iter;
-use super::concern::IndexPair;
 use super::disk::{Disk, decode_value, key_text};
 use super::error::StoreError;
 use super::key::INDEX;
 use super::meta::{Extent, Meta};
+use super::search_keys::IndexPair;
 use crate::Revision;
 use crate::codec::{self, Kind};
 
 /// How many changes a run of level 0 covers. These runs begin at revisions 1, 1 + `RUN_CHANGES`, and so on.
 pub(super) const RUN_CHANGES: u64 = 1_024;
 /// How many runs of one level make one of the next.
-const FAN: u64 = 16;
+const FAN_IN: u64 = 16;
 /// The most pairs of a piece, which then takes about 1 KiB. sled reads and writes up to 16 chunks at a time.
 const PIECE_PAIRS: usize = 124;
 /// The most hashes that one change has: those of its address and of three owners.
@@ -49,13 +49,13 @@ pub(crate) struct Run {
 impl Run {
     /// The run of this level that covers a revision. `None` if there is no such level.
     fn covering(level: u8, revision: Revision) -> Option<Run> {
-        let span = span(level)?;
+        let span = changes_per_run(level)?;
         Some(Run { level, begin: (revision - 1) / span * span + 1 })
     }
 
     /// One more than the last revision covered.
     fn end(self) -> Revision {
-        self.begin.saturating_add(span(self.level).unwrap_or(u64::MAX))
+        self.begin.saturating_add(changes_per_run(self.level).unwrap_or(u64::MAX))
     }
 
     /// Whether the run covers a change.
@@ -64,19 +64,19 @@ impl Run {
     }
 
     /// The run that this one is merged into.
-    pub(crate) fn wider(self) -> Option<Run> {
+    pub(crate) fn parent(self) -> Option<Run> {
         Run::covering(self.level + 1, self.begin)
     }
 
     /// The runs that are merged into this one.
-    fn narrower(self) -> impl Iterator<Item = Run> {
+    fn children(self) -> impl Iterator<Item = Run> {
         let level = self.level - 1;
-        let span = span(level).unwrap_or(u64::MAX);
-        (0..FAN).map(move |nth| Run { level, begin: self.begin + nth * span })
+        let span = changes_per_run(level).unwrap_or(u64::MAX);
+        (0..FAN_IN).map(move |nth| Run { level, begin: self.begin + nth * span })
     }
 
     /// The key of the piece whose first pair is this one.
-    fn piece(self, first: IndexPair) -> [u8; KEY_BYTES] {
+    fn piece_key(self, first: IndexPair) -> [u8; KEY_BYTES] {
         let mut key = [INDEX; KEY_BYTES];
         key[1] = self.level;
         key[2..10].copy_from_slice(&self.begin.to_be_bytes());
@@ -86,27 +86,27 @@ impl Run {
     }
 
     /// A key before those of all pieces of the run, and after those of the runs before it.
-    fn start(self) -> [u8; KEY_BYTES] {
-        self.piece((0, 0))
+    fn start_key(self) -> [u8; KEY_BYTES] {
+        self.piece_key((0, 0))
     }
 
     /// A key after those of all pieces of the run.
-    fn past(self) -> [u8; KEY_BYTES] {
-        self.piece((u32::MAX, Revision::MAX))
+    fn end_key(self) -> [u8; KEY_BYTES] {
+        self.piece_key((u32::MAX, Revision::MAX))
     }
 }
 
 /// How many changes a run of this level covers. `None` above the highest level: the place of a change in its run has 32
 /// bits.
-fn span(level: u8) -> Option<u64> {
-    let span = FAN.checked_pow(level.into())?.checked_mul(RUN_CHANGES)?;
+fn changes_per_run(level: u8) -> Option<u64> {
+    let span = FAN_IN.checked_pow(level.into())?.checked_mul(RUN_CHANGES)?;
     (span <= 1 << 32).then_some(span)
 }
 
 const KEY_BYTES: usize = 22;
 
 /// The run and the first pair that the key of a piece names.
-pub(crate) fn piece_of(key: &[u8]) -> Result<(Run, IndexPair), StoreError> {
+pub(crate) fn decode_piece_key(key: &[u8]) -> Result<(Run, IndexPair), StoreError> {
     let decoded = || {
         let (&[tag, level], rest) = key.split_first_chunk()?;
         let (begin, rest) = rest.split_first_chunk()?;
@@ -119,7 +119,7 @@ pub(crate) fn piece_of(key: &[u8]) -> Result<(Run, IndexPair), StoreError> {
 }
 
 /// The pairs of a piece of a run, at least one.
-pub(crate) fn pairs_of(run: Run, key: &[u8], value: &[u8]) -> Result<Vec<IndexPair>, StoreError> {
+pub(crate) fn decode_piece(run: Run, key: &[u8], value: &[u8]) -> Result<Vec<IndexPair>, StoreError> {
     let stored: Vec<(u32, u32)> = decode_value(Kind::Index, key, value)?;
     if stored.is_empty() {
         return Err(StoreError::Damaged(format!("{} is empty", key_text(key))));
@@ -129,11 +129,16 @@ pub(crate) fn pairs_of(run: Run, key: &[u8], value: &[u8]) -> Result<Vec<IndexPa
 
 /// Appends the revisions from `first` on that the stored runs have for a hash. They are in no order, and some come
 /// twice.
-pub(super) fn find(disk: &Disk, hash: u32, first: Revision, revisions: &mut Vec<Revision>) -> Result<(), StoreError> {
+pub(super) fn find_revisions(
+    disk: &Disk,
+    hash: u32,
+    first: Revision,
+    revisions: &mut Vec<Revision>,
+) -> Result<(), StoreError> {
     let mut next = Run { level: 0, begin: 0 };
     while let Some(run) = first_run(disk, next)? {
         if run.end() > first {
-            find_in(disk, run, hash, first, revisions)?;
+            find_in_run(disk, run, hash, first, revisions)?;
         }
         // Skip runs whose changes are all dropped.
         let oldest = Run::covering(run.level, first.max(1)).map_or(0, |run| run.begin);
@@ -144,18 +149,24 @@ pub(super) fn find(disk: &Disk, hash: u32, first: Revision, revisions: &mut Vec<
 
 /// The first run that is stored from this one on, on its level or a higher one.
 fn first_run(disk: &Disk, from: Run) -> Result<Option<Run>, StoreError> {
-    let Some(item) = disk.tree.range(&from.start()[..]..&[INDEX + 1][..])?.next() else { return Ok(None) };
-    piece_of(&item?.0).map(|(run, _)| Some(run))
+    let Some(item) = disk.tree.range(&from.start_key()[..]..&[INDEX + 1][..])?.next() else { return Ok(None) };
+    decode_piece_key(&item?.0).map(|(run, _)| Some(run))
 }
 
-fn find_in(disk: &Disk, run: Run, hash: u32, first: Revision, revisions: &mut Vec<Revision>) -> Result<(), StoreError> {
-    let from = run.piece((hash, first));
+fn find_in_run(
+    disk: &Disk,
+    run: Run,
+    hash: u32,
+    first: Revision,
+    revisions: &mut Vec<Revision>,
+) -> Result<(), StoreError> {
+    let from = run.piece_key((hash, first));
     // The piece before may end with pairs of this hash.
-    let before = disk.tree.last(&run.start(), &from)?;
-    let behind = disk.tree.range(from..=run.piece((hash, Revision::MAX)))?;
+    let before = disk.tree.last_in_range(&run.start_key(), &from)?;
+    let behind = disk.tree.range(from..=run.piece_key((hash, Revision::MAX)))?;
     for item in before.map(Ok).into_iter().chain(behind) {
         let (key, value) = item?;
-        let pairs = pairs_of(run, &key, &value)?;
+        let pairs = decode_piece(run, &key, &value)?;
         let from = pairs.partition_point(|found| *found < (hash, first));
         revisions.extend(pairs[from..].iter().take_while(|found| found.0 == hash).map(|found| found.1));
     }
@@ -165,7 +176,7 @@ fn find_in(disk: &Disk, run: Run, hash: u32, first: Revision, revisions: &mut Ve
 /// Writes the runs of level 0 that are complete now, and merges and drops runs as far as that is due. `tail` has the
 /// pairs that no run covered before the entry, and `fresh` those of the entry, both by ascending revision. `before` is
 /// the history as it was before the entry.
-pub(super) fn write(
+pub(super) fn stage_updates(
     staged: &mut StagedBatch<'_>,
     tail: &[IndexPair],
     fresh: &[IndexPair],
@@ -175,9 +186,9 @@ pub(super) fn write(
     let steps = |from: Revision, to: Revision| to / STEP_CHANGES - from / STEP_CHANGES;
     let due = steps(before.next, meta.history.next) + steps(before.first, meta.history.first);
     if due > 0 {
-        let mut work = Work { staged, first: meta.history.first, indexed: meta.indexed, buffer: Vec::new() };
+        let mut work = Compaction { staged, first: meta.history.first, indexed: meta.indexed, buffer: Vec::new() };
         for level in 0.. {
-            if span(level).is_none_or(|span| span >= meta.indexed) {
+            if changes_per_run(level).is_none_or(|span| span >= meta.indexed) {
                 break;
             }
             work.drop_pieces(level, due * STEP_PIECES)?;
@@ -209,18 +220,18 @@ fn put_piece(
     pairs: &[IndexPair],
     buffer: &mut Vec<u8>,
 ) -> Result<(), StoreError> {
-    let key = run.piece(pairs[0]);
+    let key = run.piece_key(pairs[0]);
     let nth = |revision: Revision| u32::try_from(revision - run.begin).expect("no run covers more");
     let stored: Vec<(u32, u32)> = pairs.iter().map(|(hash, revision)| (*hash, nth(*revision))).collect();
     buffer.clear();
-    codec::encode_into(Kind::Index, &stored, buffer).map_err(unwritable(&run))?;
+    codec::encode_into(Kind::Index, &stored, buffer).map_err(value_error(&run))?;
     // `put_new` would not do: from the key of a piece a snapshot that is being written cannot tell that the piece is
     // newer.
     staged.put(&key, Some(buffer), None)
 }
 
 /// The merging and dropping of one entry. It sees the runs that are stored, and not those that its own batch writes.
-struct Work<'a, 'b> {
+struct Compaction<'a, 'b> {
     staged: &'a mut StagedBatch<'b>,
     /// The oldest change kept.
     first: Revision,
@@ -229,13 +240,13 @@ struct Work<'a, 'b> {
     buffer: Vec<u8>,
 }
 
-impl Work<'_, '_> {
+impl Compaction<'_, '_> {
     /// Removes up to `most` pieces of runs whose changes are all dropped.
     fn drop_pieces(&mut self, level: u8, most: u64) -> Result<(), StoreError> {
         let Some(oldest) = Run::covering(level, self.first) else { return Ok(()) };
-        let start = Run { level, begin: 0 }.start();
+        let start = Run { level, begin: 0 }.start_key();
         let most = usize::try_from(most).unwrap_or(usize::MAX);
-        for item in self.staged.disk.tree.range(start..oldest.start())?.take(most) {
+        for item in self.staged.disk.tree.range(start..oldest.start_key())?.take(most) {
             let (key, value) = item?;
             self.staged.put(&key, None, Some(value))?;
         }
@@ -245,11 +256,11 @@ impl Work<'_, '_> {
     /// Merges runs of this level, the oldest first, and writes up to `most` pieces. Runs that would be merged into one
     /// with dropped changes stay as they are, since they are soon dropped themselves.
     fn merge(&mut self, level: u8, mut most: u64) -> Result<(), StoreError> {
-        let Some(wider) = span(level + 1) else { return Ok(()) };
+        let Some(wider) = changes_per_run(level + 1) else { return Ok(()) };
         let mut from = (self.first - 1).next_multiple_of(wider) + 1;
         while most > 0 {
             let run = first_run(self.staged.disk, Run { level, begin: from })?;
-            let Some(target) = run.filter(|run| run.level == level).and_then(Run::wider) else { break };
+            let Some(target) = run.filter(|run| run.level == level).and_then(Run::parent) else { break };
             if !self.can_merge_into(target)? {
                 break;
             }
@@ -273,26 +284,26 @@ impl Work<'_, '_> {
     /// Continues a merge until `most` pieces are written or nothing is left. Returns how many were written.
     fn merge_into(&mut self, target: Run, most: u64) -> Result<u64, StoreError> {
         let disk = self.staged.disk;
-        let done = match disk.tree.last(&target.start(), &target.past())? {
-            Some((key, value)) => pairs_of(target, &key, &value)?.last().copied(),
+        let done = match disk.tree.last_in_range(&target.start_key(), &target.end_key())? {
+            Some((key, value)) => decode_piece(target, &key, &value)?.last().copied(),
             None => None,
         };
         let mut sources = Vec::new();
-        for run in target.narrower() {
-            let mut source = Source { run, items: disk.tree.range(run.start()..run.past())?, piece: None };
-            source.advance(self.staged)?;
-            while source.least().is_some_and(|pair| Some(pair) <= done) {
-                source.pass(self.staged)?;
+        for run in target.children() {
+            let mut source = MergeInput { run, items: disk.tree.range(run.start_key()..run.end_key())?, piece: None };
+            source.next_piece(self.staged)?;
+            while source.peek().is_some_and(|pair| Some(pair) <= done) {
+                source.next_pair(self.staged)?;
             }
             sources.push(source);
         }
         let mut written = 0;
         let mut pairs = Vec::with_capacity(PIECE_PAIRS);
         while written < most {
-            let least = sources.iter_mut().filter(|source| source.piece.is_some()).min_by_key(|source| source.least());
+            let least = sources.iter_mut().filter(|source| source.piece.is_some()).min_by_key(|source| source.peek());
             if let Some(source) = least {
-                pairs.extend(source.least());
-                source.pass(self.staged)?;
+                pairs.extend(source.peek());
+                source.next_pair(self.staged)?;
                 if pairs.len() < PIECE_PAIRS {
                     continue;
                 }
@@ -308,33 +319,33 @@ impl Work<'_, '_> {
 }
 
 /// A run that is merged into another.
-struct Source<'a> {
+struct MergeInput<'a> {
     run: Run,
     items: Iter<'a>,
     /// The piece that is being merged: its key, its value, its pairs, and the index of the next pair.
     piece: Option<(sled::IVec, sled::IVec, Vec<IndexPair>, usize)>,
 }
 
-impl Source<'_> {
-    fn least(&self) -> Option<IndexPair> {
+impl MergeInput<'_> {
+    fn peek(&self) -> Option<IndexPair> {
         self.piece.as_ref().map(|(_, _, pairs, at)| pairs[*at])
     }
 
     /// Goes to the next pair. If the piece has no more, removes it and reads the next one.
-    fn pass(&mut self, staged: &mut StagedBatch<'_>) -> Result<(), StoreError> {
+    fn next_pair(&mut self, staged: &mut StagedBatch<'_>) -> Result<(), StoreError> {
         let Some((_, _, pairs, at)) = &mut self.piece else { return Ok(()) };
         *at += 1;
-        if *at == pairs.len() { self.advance(staged) } else { Ok(()) }
+        if *at == pairs.len() { self.next_piece(staged) } else { Ok(()) }
     }
 
     /// Removes the piece that was read last, if there is one, and reads the next.
-    fn advance(&mut self, staged: &mut StagedBatch<'_>) -> Result<(), StoreError> {
+    fn next_piece(&mut self, staged: &mut StagedBatch<'_>) -> Result<(), StoreError> {
         if let Some((key, value, ..)) = self.piece.take() {
             staged.put(&key, None, Some(value))?;
         }
         if let Some(item) = self.items.next() {
             let (key, value) = item?;
-            let pairs = pairs_of(self.run, &key, &value)?;
+            let pairs = decode_piece(self.run, &key, &value)?;
             self.piece = Some((key, value, pairs, 0));
         }
         Ok(())

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use super::concern::{address_hash, owner_hash, owner_text};
+use super::search_keys::{address_hash, owner_hash, owner_text};
 use crate::attachment::AttachmentId;
 use crate::change::{Cause, Change, Event};
 use crate::holder::{Holder, PodRef};
@@ -78,12 +78,12 @@ pub struct Edge {
 }
 
 impl Edge {
-    pub(super) fn of(change: &Change) -> Edge {
+    pub(super) fn from_change(change: &Change) -> Edge {
         let cause = Some(change.cause.clone());
         Edge { revision: change.revision, index: change.index, at: change.at, cause }
     }
 
-    pub(super) fn of_stamp(stamp: Stamp) -> Edge {
+    pub(super) fn from_stamp(stamp: Stamp) -> Edge {
         Edge { revision: stamp.revision, index: stamp.index, at: stamp.at, cause: None }
     }
 }
@@ -120,35 +120,35 @@ impl Subject {
 
 /// The address or owner to search the history for.
 #[derive(Clone, Copy, Debug)]
-pub enum Whose<'a> {
+pub enum SearchKey<'a> {
     /// An address.
     Address(IpAddr),
     /// An owner, by the text that [`owner_text`] gives, or a Node by `node/NAME`.
     Owner(&'a str),
 }
 
-impl Whose<'_> {
+impl SearchKey<'_> {
     pub(super) fn hash(&self) -> u32 {
         match self {
-            Whose::Address(address) => address_hash(*address),
-            Whose::Owner(text) => owner_hash(text),
+            SearchKey::Address(address) => address_hash(*address),
+            SearchKey::Owner(text) => owner_hash(text),
         }
     }
 
-    pub(super) fn is(&self, subject: &Subject) -> bool {
+    pub(super) fn matches_subject(&self, subject: &Subject) -> bool {
         match (self, subject) {
-            (Whose::Address(of), _) => subject.address() == Some(*of),
-            (Whose::Owner(of), Subject::Held { holder, .. }) => *of == owner_text(holder),
-            (Whose::Owner(of), Subject::Carried { egress, node, .. }) => {
+            (SearchKey::Address(of), _) => subject.address() == Some(*of),
+            (SearchKey::Owner(of), Subject::Held { holder, .. }) => *of == owner_text(holder),
+            (SearchKey::Owner(of), Subject::Carried { egress, node, .. }) => {
                 of.strip_prefix("egress/").is_some_and(|name| name == &**egress)
                     || of.strip_prefix("node/").is_some_and(|name| name == &**node)
             }
-            (Whose::Owner(of), Subject::Bound { id, ordinal, pod }) => {
+            (SearchKey::Owner(of), Subject::Bound { id, ordinal, pod }) => {
                 let former = false;
                 *of == owner_text(&Holder::Ordinal { id: id.clone(), ordinal: *ordinal, former })
                     || *of == pod_text(pod)
             }
-            (Whose::Owner(of), Subject::Attached { id, pod, .. }) => {
+            (SearchKey::Owner(of), Subject::Attached { id, pod, .. }) => {
                 of.strip_prefix("node/").is_some_and(|name| name == &*id.node) || *of == pod_text(pod)
             }
         }
@@ -160,7 +160,7 @@ fn pod_text(pod: &PodRef) -> String {
 }
 
 /// The subject of the interval that an event ended, and of the one that it began.
-pub(super) fn ended_and_begun(event: Event) -> (Option<Subject>, Option<Subject>) {
+pub(super) fn ended_and_begun_subjects(event: Event) -> (Option<Subject>, Option<Subject>) {
     match event {
         Event::Granted { address, pool, holder } => (None, Some(Subject::Held { address, pool, holder })),
         Event::Transferred { address, pool, from, to } => (

@@ -35,7 +35,7 @@ pub fn decode_key(bytes: &[u8]) -> Option<Key> {
 }
 
 /// The tag of the kind of row that a stored key names.
-pub(super) fn kind_of(key: &[u8]) -> Option<u8> {
+pub(super) fn row_kind_tag(key: &[u8]) -> Option<u8> {
     key.first()?.checked_sub(ROW)
 }
 
@@ -47,7 +47,7 @@ pub(crate) fn changes_key(revision: Revision) -> [u8; 9] {
 }
 
 /// The revision in the key of a block of changes, or of a part of it. `None` for any other key.
-pub(crate) fn revision_of(key: &[u8]) -> Option<Revision> {
+pub(crate) fn revision_in_key(key: &[u8]) -> Option<Revision> {
     match key.split_first()? {
         (&CHANGES, rest) => rest.first_chunk::<8>().copied().map(Revision::from_be_bytes),
         _ => None,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::key::kind_of;
+use super::key::row_kind_tag;
 
 /// The digests of all kinds of rows, by tag. Their sum is the digest of the ledger.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,7 +19,7 @@ impl KindDigests {
         self.0.iter().map(|(tag, sum)| (*tag, *sum))
     }
 
-    pub(super) fn of(&self, tag: u8) -> u128 {
+    pub(super) fn get(&self, tag: u8) -> u128 {
         self.0.get(&tag).copied().unwrap_or(0)
     }
 
@@ -30,15 +30,15 @@ impl KindDigests {
     }
 
     pub(super) fn add(&mut self, key: &[u8], digest: u128) {
-        self.change(key, |sum| sum.wrapping_add(digest));
+        self.update_digest(key, |sum| sum.wrapping_add(digest));
     }
 
     pub(super) fn subtract(&mut self, key: &[u8], digest: u128) {
-        self.change(key, |sum| sum.wrapping_sub(digest));
+        self.update_digest(key, |sum| sum.wrapping_sub(digest));
     }
 
-    fn change(&mut self, key: &[u8], change: impl Fn(u128) -> u128) {
-        let Some(tag) = kind_of(key) else { return };
+    fn update_digest(&mut self, key: &[u8], change: impl Fn(u128) -> u128) {
+        let Some(tag) = row_kind_tag(key) else { return };
         let sum = change(self.0.get(&tag).copied().unwrap_or(0));
         if sum == 0 {
             self.0.remove(&tag);

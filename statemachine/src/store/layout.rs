@@ -16,7 +16,7 @@ const CURRENT: u32 = 1;
 const PREFIX: &str = "layout-";
 
 /// Refuses a database of a newer layout without touching it. Any other gets the file, unless it has it.
-pub(super) fn claim(database: &Path) -> Result<(), StoreError> {
+pub(super) fn check_or_mark_version(database: &Path) -> Result<(), StoreError> {
     fs::create_dir_all(database).map_err(StoreError::io("create", database))?;
     let mut newest = None;
     for entry in fs::read_dir(database).map_err(StoreError::io("list", database))? {

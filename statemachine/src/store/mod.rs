@@ -19,12 +19,10 @@ mod batch;
 mod buffered;
 mod check;
 mod chunks;
-mod concern;
 mod copy;
 mod disk;
 mod error;
 mod feed;
-mod files;
 pub mod first_format;
 mod history;
 mod index;
@@ -38,6 +36,8 @@ mod records;
 mod restored;
 mod row_digests;
 mod scan;
+mod scrub;
+mod search_keys;
 pub mod snapshot;
 mod trail;
 mod view;
@@ -50,10 +50,12 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
 
-pub use concern::owner_text;
 pub use error::StoreError;
 pub use history::Search;
-pub use interval::{Edge, Interval, Subject, Whose};
+#[doc(hidden)]
+#[deprecated = "use `SearchKey`"]
+pub use interval::SearchKey as Whose;
+pub use interval::{Edge, Interval, SearchKey, Subject};
 pub use key::{decode_key, encode_key};
 pub use kind_digests::KindDigests;
 pub use meta::{Extent, Meta};
@@ -62,11 +64,12 @@ pub use open::{Opened, Options, SetAside};
 pub use restored::restored_rows;
 pub use row_digests::RowDigests;
 pub use scan::SnapshotScan;
+pub use search_keys::owner_text;
 pub use trail::{Coverage, Gap, Tenant};
 
 use crate::{Change, Command, Ledger, Rejection};
-use concern::IndexPair;
 use disk::Disk;
+use search_keys::IndexPair;
 use trail::Trail;
 use view::View;
 use writer::Writer;
@@ -117,7 +120,7 @@ impl Store {
     /// ledger and before its rows are read again to be written. That is safe, because a preview leaves every row as it
     /// was.
     pub fn preview(&self, command: &Command) -> Result<Vec<Change>, Rejection> {
-        self.exclusively(|ledger| {
+        self.with_ledger_mut(|ledger| {
             // After a panic the ledger would be half-changed. The flag stays set then, and no entry is applied any
             // more.
             self.previewing.store(true, Ordering::Release);
@@ -128,7 +131,7 @@ impl Store {
     }
 
     /// Runs `work` with the ledger locked exclusively, and measures for how long.
-    fn exclusively<T>(&self, work: impl FnOnce(&mut Ledger) -> T) -> T {
+    fn with_ledger_mut<T>(&self, work: impl FnOnce(&mut Ledger) -> T) -> T {
         let mut ledger = self.ledger.write();
         let since = Instant::now();
         let done = work(&mut ledger);

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use parking_lot::{Mutex, RwLock};
 
 use super::Store;
-use super::disk::{Disk, Loaded, guard, patiently, sync_path};
+use super::disk::{Disk, Loaded, catch_sled_panic, retry_while_in_use, sync_path};
 use super::error::StoreError;
 use super::snapshot::{self, SnapshotInfo};
 use super::trail::Trail;
@@ -68,7 +68,7 @@ impl Store {
         let (opened, set_aside) = match open_current(dir, &options) {
             Ok(opened) => (opened, None),
             Err(why) if is_damage(&why) => {
-                let aside = set_aside(dir, &options, why)?;
+                let aside = quarantine_store(dir, &options, why)?;
                 (open_current(dir, &options)?, Some(aside))
             }
             Err(error) => return Err(error),
@@ -98,23 +98,23 @@ impl Store {
     pub fn install(&self, path: &Path) -> Result<SnapshotInfo, StoreError> {
         let info = snapshot::verify(path)?;
         let mut writer = self.writer.lock();
-        let number = number_of(self.disk.read().path()).unwrap_or(0) + 1;
+        let number = database_number(self.disk.read().path()).unwrap_or(0) + 1;
         let fresh = self.dir.join(format!("rows-{number}"));
-        remove(&fresh)?;
+        remove_path(&fresh)?;
         let disk = Disk::open(&fresh, self.options.cache_bytes)?;
-        snapshot::fill(path, &disk)?;
+        snapshot::load_into(path, &disk)?;
         let Loaded { ledger, meta, kinds, tail } = disk.load()?;
-        let trail = guard(|| Trail::load(&disk))?;
+        let trail = catch_sled_panic(|| Trail::load(&disk))?;
         if meta != info.meta {
             return Err(StoreError::Damaged(format!("the snapshot yielded {meta:?}, but declares {:?}", info.meta)));
         }
         disk.sync()?;
         set_current(&self.dir, number)?;
-        writer.begin_anew(kinds);
+        writer.reset(kinds);
         let former = {
             let mut views = self.views.lock();
             let (mut now, mut rows) = (self.disk.write(), self.ledger.write());
-            views.drain(..).for_each(|view| view.lock().replace());
+            views.drain(..).for_each(|view| view.lock().mark_replaced());
             *self.meta.write() = meta;
             *self.tail.write() = tail;
             *self.trail.write() = trail;
@@ -123,15 +123,21 @@ impl Store {
         // Dropping a large ledger takes long, so that happens after all locks are released.
         let path = former.0.path().to_owned();
         drop(former);
-        remove(&path)?;
+        remove_path(&path)?;
         Ok(info)
     }
 }
 
 impl Store {
     /// Marks the store as corrupt, so that the next start quarantines it and begins with an empty one.
-    pub fn condemn(&self, why: &StoreError) -> Result<(), StoreError> {
+    pub fn mark_corrupt(&self, why: &StoreError) -> Result<(), StoreError> {
         write_current(&self.dir, &why.to_string())
+    }
+
+    #[doc(hidden)]
+    #[deprecated = "use `mark_corrupt`"]
+    pub fn condemn(&self, why: &StoreError) -> Result<(), StoreError> {
+        self.mark_corrupt(why)
     }
 }
 
@@ -139,7 +145,7 @@ fn take_lock(dir: &Path) -> Result<File, StoreError> {
     let path = dir.with_added_extension("lock");
     let open = OpenOptions::new().create(true).truncate(false).write(true).open(&path);
     let file = open.map_err(StoreError::io("open", &path))?;
-    patiently(|| match file.try_lock() {
+    retry_while_in_use(|| match file.try_lock() {
         Ok(()) => Ok(()),
         Err(TryLockError::WouldBlock) => Err(StoreError::InUse { dir: dir.to_owned() }),
         Err(TryLockError::Error(source)) => Err(StoreError::io("lock", &path)(source)),
@@ -157,13 +163,13 @@ fn open_current(dir: &Path, options: &Options) -> Result<(Disk, Loaded, Trail), 
     let path = dir.join(format!("rows-{number}"));
     for item in fs::read_dir(dir).map_err(StoreError::io("list", dir))? {
         let other = item.map_err(StoreError::io("list", dir))?.path();
-        if other != path && number_of(&other).is_some() {
-            remove(&other)?;
+        if other != path && database_number(&other).is_some() {
+            remove_path(&other)?;
         }
     }
     let disk = Disk::open(&path, options.cache_bytes)?;
     let loaded = disk.load()?;
-    let trail = guard(|| Trail::load(&disk))?;
+    let trail = catch_sled_panic(|| Trail::load(&disk))?;
     Ok((disk, loaded, trail))
 }
 
@@ -174,17 +180,17 @@ fn read_current(dir: &Path) -> Result<Option<u64>, StoreError> {
         Ok(text) => text,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
             let mut items = fs::read_dir(dir).map_err(StoreError::io("list", dir))?;
-            let any = items.any(|item| item.is_ok_and(|item| number_of(&item.path()).is_some()));
+            let any = items.any(|item| item.is_ok_and(|item| database_number(&item.path()).is_some()));
             return if any { Err(StoreError::Damaged(format!("{CURRENT} is missing"))) } else { Ok(None) };
         }
         Err(error) => return Err(StoreError::io("read", &path)(error)),
     };
-    let number = text.strip_suffix(b"\n").and_then(|line| number_of(Path::new(std::str::from_utf8(line).ok()?)));
+    let number = text.strip_suffix(b"\n").and_then(|line| database_number(Path::new(std::str::from_utf8(line).ok()?)));
     let names = || String::from_utf8_lossy(&text).trim_end().to_owned();
     number.map(Some).ok_or_else(|| StoreError::Damaged(format!("{CURRENT} has an invalid database name: {}", names())))
 }
 
-fn number_of(path: &Path) -> Option<u64> {
+fn database_number(path: &Path) -> Option<u64> {
     path.file_name()?.to_str()?.strip_prefix("rows-")?.parse().ok()
 }
 
@@ -200,7 +206,7 @@ fn write_current(dir: &Path, text: &str) -> Result<(), StoreError> {
     sync_path(dir)
 }
 
-pub(super) fn remove(path: &Path) -> Result<(), StoreError> {
+pub(super) fn remove_path(path: &Path) -> Result<(), StoreError> {
     let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
     match removed {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(StoreError::io("remove", path)(error)),
@@ -223,7 +229,7 @@ pub(super) fn is_damage(error: &StoreError) -> bool {
 
 /// Removes the stores that were set aside, but for the newest two, which are kept for an investigation. Each is as
 /// large as the ledger.
-fn remove_older(dir: &Path, newest: &Path) -> Result<(), StoreError> {
+fn prune_quarantined(dir: &Path, newest: &Path) -> Result<(), StoreError> {
     let (Some(parent), Some(name)) = (newest.parent(), dir.file_name()) else { return Ok(()) };
     let prefix = format!("{}.bad-", name.to_string_lossy());
     let mut aside = Vec::new();
@@ -241,7 +247,7 @@ fn remove_older(dir: &Path, newest: &Path) -> Result<(), StoreError> {
     Ok(())
 }
 
-fn set_aside(dir: &Path, options: &Options, why: StoreError) -> Result<SetAside, StoreError> {
+fn quarantine_store(dir: &Path, options: &Options, why: StoreError) -> Result<SetAside, StoreError> {
     let word = match &why {
         StoreError::Sled(_) => "unreadable",
         StoreError::Value { source: crate::codec::CodecError::Version { .. }, .. } => "version",
@@ -256,7 +262,7 @@ fn set_aside(dir: &Path, options: &Options, why: StoreError) -> Result<SetAside,
     }
     fs::rename(dir, &path).map_err(StoreError::io("rename", dir))?;
     fs::create_dir_all(dir).map_err(StoreError::io("create", dir))?;
-    remove_older(dir, &path)?;
+    prune_quarantined(dir, &path)?;
     if let Some(parent) = dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
         sync_path(parent)?;
     }

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::Store;
-use super::batch::unwritable;
-use super::disk::{in_parts, row_digest};
+use super::batch::value_error;
+use super::disk::{row_digest, split_into_parts};
 use super::error::StoreError;
 use super::index::RUN_CHANGES;
 use super::key::{ROWS, TRAIL, TRAIL_QUEUES, encode_key};
@@ -42,12 +42,12 @@ impl Store {
         let mut meta = Meta { position, digest: 0, rows: 0, history, indexed: next, rules: before.rules };
         let (mut records, mut buffer) = (Vec::new(), Vec::new());
         for (key, row) in self.read(|ledger| restored_rows(ledger.tables(), revision)) {
-            let value = row.encode(meta.rules).map_err(unwritable(&key))?;
+            let value = row.encode(meta.rules).map_err(value_error(&key))?;
             let mut stored = Vec::new();
             encode_key(&key, &mut stored);
             meta.rows += 1;
             meta.digest = meta.digest.wrapping_add(row_digest(&stored, &value, &mut buffer));
-            records.extend(in_parts(&stored, &value));
+            records.extend(split_into_parts(&stored, &value));
         }
         let (mut head, from) = (self.history_head()?, self.read(|ledger| ledger.tables().clock().time));
         // A ledger that never had an entry has no time, and its loss is the beginning of the history.
@@ -57,7 +57,7 @@ impl Store {
             head.gaps.push(Gap { from, to: now.max(from), after: before.history.last(), resumes: revision });
         }
         let (head, disk) = (trail::encode(&head)?, self.disk.read());
-        let trail = in_parts(&[TRAIL], &head).map(Ok).chain(disk.tree.range([TRAIL_QUEUES]..[ROWS])?);
+        let trail = split_into_parts(&[TRAIL], &head).map(Ok).chain(disk.tree.range([TRAIL_QUEUES]..[ROWS])?);
         let info = SnapshotInfo { meta, revision };
         snapshot::write_all(path, &info, trail.chain(records.into_iter().map(Ok)))?;
         Ok(info)

@@ -19,7 +19,7 @@ impl RowDigests {
         scan.skip_trail();
         let mut more = true;
         while more {
-            more = scan.step(&mut items)?;
+            more = scan.read_batch(&mut items)?;
             for (key, value) in items.drain(..).filter(|(key, _)| key.first() >= Some(&ROWS)) {
                 if key.first() >= Some(&ROWS_END) {
                     return Ok(rows);

@@ -48,7 +48,7 @@ impl SnapshotScan {
     /// unchanged.
     pub fn write_to(mut self, path: &Path) -> Result<SnapshotInfo, StoreError> {
         let info = SnapshotInfo { meta: self.meta.clone(), revision: self.revision };
-        snapshot::write(path, &info, |items| self.step(items))?;
+        snapshot::write(path, &info, |items| self.read_batch(items))?;
         Ok(info)
     }
 
@@ -58,14 +58,14 @@ impl SnapshotScan {
     }
 
     /// Appends the next stored keys and values to `items`, ascending. Returns `false` after the last.
-    pub(crate) fn step(&mut self, items: &mut Vec<(IVec, IVec)>) -> Result<bool, StoreError> {
+    pub(crate) fn read_batch(&mut self, items: &mut Vec<(IVec, IVec)>) -> Result<bool, StoreError> {
         let disk = self.store.disk.read();
         if !self.is_written {
             disk.tree.write_pending()?;
             self.is_written = true;
         }
         let from = self.view.lock().next.clone();
-        let stored = disk.tree.written(from..).take(STEP_KEYS).collect::<Result<Vec<_>, _>>()?;
+        let stored = disk.tree.range_without_pending(from..).take(STEP_KEYS).collect::<Result<Vec<_>, _>>()?;
         self.view.lock().advance(stored, items)
     }
 }

@@ -107,13 +107,13 @@ fn write_file(
             put_record(&mut block, &key, &value);
             records += 1;
             if block.len() >= BLOCK_BYTES {
-                file.write(RECORDS, &block)?;
+                file.write_block(RECORDS, &block)?;
                 block.clear();
             }
         }
     }
     if !block.is_empty() {
-        file.write(RECORDS, &block)?;
+        file.write_block(RECORDS, &block)?;
     }
     let hash = file.hasher.digest128();
     file.write_value(TRAILER, Kind::SnapshotTrailer, &Trailer { records, hash })?;
@@ -122,7 +122,7 @@ fn write_file(
 
 /// Reads only the header of a snapshot file.
 pub fn info(path: &Path) -> Result<SnapshotInfo, StoreError> {
-    BlockReader::open(path)?.header()
+    BlockReader::open(path)?.read_header()
 }
 
 /// Reads a whole file, and refuses it if any byte is not as it was written.
@@ -131,7 +131,7 @@ pub fn verify(path: &Path) -> Result<SnapshotInfo, StoreError> {
 }
 
 /// Puts all records of a file into an empty database.
-pub(super) fn fill(path: &Path, disk: &Disk) -> Result<(), StoreError> {
+pub(super) fn load_into(path: &Path, disk: &Disk) -> Result<(), StoreError> {
     let info = read(path, |records| {
         disk.tree.write(records.iter().map(|(key, value)| (IVec::from(*key), Some(IVec::from(*value)))).collect())
     })?;
@@ -145,20 +145,20 @@ fn read(
     mut each: impl FnMut(&[Record<'_>]) -> Result<(), StoreError>,
 ) -> Result<SnapshotInfo, StoreError> {
     let mut file = BlockReader::open(path)?;
-    let info = file.header()?;
+    let info = file.read_header()?;
     let mut records = 0;
     let mut latest = Vec::new();
     loop {
         let hash = file.hasher.digest128();
-        let (tag, payload) = file.block()?;
+        let (tag, payload) = file.read_block()?;
         match tag {
             RECORDS => {
                 let Some(block) = take_records(&payload) else {
-                    return Err(file.bad("malformed records in a block"));
+                    return Err(file.corruption_error("malformed records in a block"));
                 };
                 for (key, _) in &block {
                     if *key <= &latest[..] {
-                        return Err(file.bad("keys out of order"));
+                        return Err(file.corruption_error("keys out of order"));
                     }
                     latest.clear();
                     latest.extend_from_slice(key);
@@ -167,13 +167,17 @@ fn read(
                 each(&block)?;
             }
             TRAILER => {
-                let trailer: Trailer = file.value(Kind::SnapshotTrailer, &payload)?;
+                let trailer: Trailer = file.decode_value(Kind::SnapshotTrailer, &payload)?;
                 if (trailer.records, trailer.hash) != (records, hash) {
-                    return Err(file.bad("trailer does not match the contents"));
+                    return Err(file.corruption_error("trailer does not match the contents"));
                 }
-                return if file.at_end()? { Ok(info) } else { Err(file.bad("bytes after the trailer")) };
+                return if file.is_at_end()? {
+                    Ok(info)
+                } else {
+                    Err(file.corruption_error("bytes after the trailer"))
+                };
             }
-            _ => return Err(file.bad("unexpected block")),
+            _ => return Err(file.corruption_error("unexpected block")),
         }
     }
 }
@@ -190,27 +194,27 @@ impl BlockWriter {
         let file = File::create(path).map_err(StoreError::io("create", path))?;
         let file = BufWriter::with_capacity(4 * BLOCK_BYTES, file);
         let mut writer = BlockWriter { file, path: path.to_owned(), hasher: Xxh3::new(), unsynced: 0 };
-        writer.put(MAGIC)?;
+        writer.write_bytes(MAGIC)?;
         Ok(writer)
     }
 
-    fn put(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
+    fn write_bytes(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
         self.hasher.update(bytes);
         self.file.write_all(bytes).map_err(StoreError::io("write", &self.path))?;
         self.unsynced += bytes.len();
         if self.unsynced >= SYNC_BYTES { self.sync() } else { Ok(()) }
     }
 
-    fn write(&mut self, tag: u8, payload: &[u8]) -> Result<(), StoreError> {
+    fn write_block(&mut self, tag: u8, payload: &[u8]) -> Result<(), StoreError> {
         let header = block_header(tag, payload);
-        self.put(&header)?;
-        self.put(payload)
+        self.write_bytes(&header)?;
+        self.write_bytes(payload)
     }
 
     fn write_value<T: Serialize>(&mut self, tag: u8, kind: Kind, value: &T) -> Result<(), StoreError> {
         let bytes = codec::encode(kind, value);
         let bytes = bytes.map_err(|source| StoreError::Value { key: "a snapshot block".to_owned(), source })?;
-        self.write(tag, &bytes)
+        self.write_block(tag, &bytes)
     }
 
     fn sync(&mut self) -> Result<(), StoreError> {
@@ -247,20 +251,20 @@ impl BlockReader {
         let bytes = file.metadata().map_err(StoreError::io("read", path))?.len();
         let file = BufReader::with_capacity(4 * BLOCK_BYTES, file);
         let mut reader = BlockReader { file, path: path.to_owned(), hasher: Xxh3::new(), at: 0, end: 0, bytes };
-        let magic = reader.take(MAGIC.len())?;
+        let magic = reader.read_bytes(MAGIC.len())?;
         if magic != MAGIC {
-            return Err(reader.bad("not a snapshot; if it is compressed, decompress it first"));
+            return Err(reader.corruption_error("not a snapshot; if it is compressed, decompress it first"));
         }
         Ok(reader)
     }
 
-    fn bad(&self, why: &str) -> StoreError {
+    fn corruption_error(&self, why: &str) -> StoreError {
         StoreError::Snapshot { path: self.path.clone(), at: self.at, why: why.to_owned() }
     }
 
-    fn take(&mut self, length: usize) -> Result<Vec<u8>, StoreError> {
+    fn read_bytes(&mut self, length: usize) -> Result<Vec<u8>, StoreError> {
         if self.bytes - self.end < length as u64 {
-            return Err(self.bad("truncated"));
+            return Err(self.corruption_error("truncated"));
         }
         let mut bytes = vec![0; length];
         self.file.read_exact(&mut bytes).map_err(StoreError::io("read", &self.path))?;
@@ -269,38 +273,38 @@ impl BlockReader {
         Ok(bytes)
     }
 
-    fn block(&mut self) -> Result<(u8, Vec<u8>), StoreError> {
+    fn read_block(&mut self) -> Result<(u8, Vec<u8>), StoreError> {
         self.at = self.end;
-        let header = self.take(BLOCK_HEADER_BYTES)?;
+        let header = self.read_bytes(BLOCK_HEADER_BYTES)?;
         let length = u32::from_le_bytes([header[1], header[2], header[3], header[4]]);
         let length = usize::try_from(length).unwrap_or(usize::MAX);
         if length > BLOCK_BYTES_MAX {
-            return Err(self.bad("block too long"));
+            return Err(self.corruption_error("block too long"));
         }
-        let payload = self.take(length)?;
+        let payload = self.read_bytes(length)?;
         if block_header(header[0], &payload)[..] != header[..] {
-            return Err(self.bad("block checksum mismatch"));
+            return Err(self.corruption_error("block checksum mismatch"));
         }
         Ok((header[0], payload))
     }
 
-    fn header(&mut self) -> Result<SnapshotInfo, StoreError> {
-        let (HEADER, payload) = self.block()? else {
-            return Err(self.bad("unexpected block"));
+    fn read_header(&mut self) -> Result<SnapshotInfo, StoreError> {
+        let (HEADER, payload) = self.read_block()? else {
+            return Err(self.corruption_error("unexpected block"));
         };
-        let info: SnapshotInfo = self.value(Kind::SnapshotHeader, &payload)?;
+        let info: SnapshotInfo = self.decode_value(Kind::SnapshotHeader, &payload)?;
         info.meta.check_rules()?;
         Ok(info)
     }
 
-    fn value<T: serde::de::DeserializeOwned>(&self, kind: Kind, payload: &[u8]) -> Result<T, StoreError> {
+    fn decode_value<T: serde::de::DeserializeOwned>(&self, kind: Kind, payload: &[u8]) -> Result<T, StoreError> {
         codec::decode(kind, payload).map_err(|error| match error {
             newer if newer.is_newer() => StoreError::Value { key: "a snapshot block".to_owned(), source: newer },
-            error => self.bad(&error.to_string()),
+            error => self.corruption_error(&error.to_string()),
         })
     }
 
-    fn at_end(&mut self) -> Result<bool, StoreError> {
+    fn is_at_end(&mut self) -> Result<bool, StoreError> {
         let more = self.file.read(&mut [0]).map_err(StoreError::io("read", &self.path))?;
         Ok(more == 0)
     }

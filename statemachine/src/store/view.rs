@@ -14,7 +14,7 @@ use sled::IVec;
 
 use super::chunks::Item;
 use super::error::StoreError;
-use super::key::{ROWS, TRAIL, revision_of};
+use super::key::{ROWS, TRAIL, revision_in_key};
 use super::meta::Meta;
 use crate::Revision;
 
@@ -30,7 +30,7 @@ pub(super) struct View {
     history_end: Revision,
     /// The old values of keys from `next` on that were changed since the reader began. `None` for a key that was not
     /// there.
-    aside: BTreeMap<IVec, Option<IVec>>,
+    saved_values: BTreeMap<IVec, Option<IVec>>,
     pub(super) bytes: usize,
     allowed: usize,
     replaced: bool,
@@ -41,7 +41,7 @@ impl View {
         View {
             next: vec![TRAIL],
             history_end: meta.history.next,
-            aside: BTreeMap::new(),
+            saved_values: BTreeMap::new(),
             bytes: 0,
             allowed,
             replaced: false,
@@ -49,18 +49,18 @@ impl View {
     }
 
     /// Sets aside the old values of a batch that the reader has yet to read.
-    pub(super) fn note(&mut self, old: &[(IVec, Option<IVec>)]) {
+    pub(super) fn save_old_values(&mut self, old: &[(IVec, Option<IVec>)]) {
         if self.bytes > self.allowed {
             return;
         }
         for (key, value) in old {
-            if key[..] >= self.next[..] && !self.later(key) && !self.aside.contains_key(key) {
-                self.bytes += weight(key, value.as_ref());
-                self.aside.insert(key.clone(), value.clone());
+            if key[..] >= self.next[..] && !self.is_newer_change(key) && !self.saved_values.contains_key(key) {
+                self.bytes += entry_bytes(key, value.as_ref());
+                self.saved_values.insert(key.clone(), value.clone());
             }
         }
         if self.bytes > self.allowed {
-            self.aside.clear();
+            self.saved_values.clear();
         }
     }
 
@@ -69,12 +69,12 @@ impl View {
         self.next = std::mem::take(&mut self.next).max(vec![ROWS]);
     }
 
-    pub(super) fn replace(&mut self) {
+    pub(super) fn mark_replaced(&mut self) {
         self.replaced = true;
     }
 
-    fn later(&self, key: &[u8]) -> bool {
-        revision_of(key).is_some_and(|revision| revision >= self.history_end)
+    fn is_newer_change(&self, key: &[u8]) -> bool {
+        revision_in_key(key).is_some_and(|revision| revision >= self.history_end)
     }
 
     /// Appends the next keys and values to `items`, ascending. `stored` has the first that sled had from `next` on, at
@@ -87,14 +87,15 @@ impl View {
             return Err(StoreError::SnapshotOverrun { bytes: self.bytes, allowed: self.allowed });
         }
         let last = stored.last().map(|(key, _)| key.clone());
-        let mut found: BTreeMap<IVec, IVec> = stored.into_iter().filter(|(key, _)| !self.later(key)).collect();
-        let mut behind = std::mem::take(&mut self.aside);
+        let mut found: BTreeMap<IVec, IVec> =
+            stored.into_iter().filter(|(key, _)| !self.is_newer_change(key)).collect();
+        let mut behind = std::mem::take(&mut self.saved_values);
         if let Some(last) = &last {
             self.next = [&last[..], &[0]].concat();
-            self.aside = behind.split_off(&self.next[..]);
+            self.saved_values = behind.split_off(&self.next[..]);
         }
         for (key, value) in behind {
-            self.bytes -= weight(&key, value.as_ref());
+            self.bytes -= entry_bytes(&key, value.as_ref());
             match value {
                 Some(value) => found.insert(key, value),
                 None => found.remove(&key),
@@ -105,6 +106,6 @@ impl View {
     }
 }
 
-fn weight(key: &IVec, value: Option<&IVec>) -> usize {
+fn entry_bytes(key: &IVec, value: Option<&IVec>) -> usize {
     key.len() + value.map_or(0, |value| value.len()) + ENTRY_BYTES
 }

@@ -1,6 +1,6 @@
 //! Writes the rows that an entry modified, and keeps the writer's state between entries.
 
-use super::batch::{StagedBatch, unwritable};
+use super::batch::{StagedBatch, value_error};
 use super::disk::row_digest;
 use super::error::StoreError;
 use super::feed::Feed;
@@ -39,7 +39,7 @@ impl Writer {
     }
 
     /// Notes that a write begins, unless one before did not end.
-    pub(super) fn begin(&mut self) -> Result<(), StoreError> {
+    pub(super) fn begin_write(&mut self) -> Result<(), StoreError> {
         if self.failed {
             return Err(StoreError::Failed);
         }
@@ -47,12 +47,12 @@ impl Writer {
         Ok(())
     }
 
-    pub(super) fn end(&mut self) {
+    pub(super) fn end_write(&mut self) {
         self.failed = false;
     }
 
     /// Resets the writer for another database, even if the last write failed.
-    pub(super) fn begin_anew(&mut self, kinds: KindDigests) {
+    pub(super) fn reset(&mut self, kinds: KindDigests) {
         *self = Writer::new(kinds);
     }
 
@@ -63,7 +63,7 @@ impl Writer {
         for key in &applied.touched {
             encode_key(key, &mut self.bytes);
             let key_end = self.bytes.len();
-            let there = ledger.tables().encode_row(key, &mut self.bytes).map_err(unwritable(key))?;
+            let there = ledger.tables().encode_row(key, &mut self.bytes).map_err(value_error(key))?;
             let value_end = there.then_some(self.bytes.len());
             self.rows.push(EncodedRow { key_end, value_end, is_fresh: applied.fresh.contains(key) });
         }
@@ -77,7 +77,7 @@ impl Writer {
             let key = &self.bytes[start..*key_end];
             let value = value_end.map(|end| &self.bytes[*key_end..end]);
             start = value_end.unwrap_or(*key_end);
-            let old = if *is_fresh { None } else { staged.disk.value(key)? };
+            let old = if *is_fresh { None } else { staged.disk.read_value(key)? };
             if old.as_deref() == value {
                 continue;
             }

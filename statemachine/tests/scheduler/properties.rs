@@ -239,7 +239,7 @@ impl Pair {
         }
         let homeless: Vec<IpAddr> =
             naive.addresses.iter().filter(|address| address.node.is_none()).map(|address| address.ip).collect();
-        assert_eq!(real.homeless(), homeless);
+        assert_eq!(real.unassigned(), homeless);
         for node in naive.nodes.keys() {
             let on = naive.addresses.iter().filter(|address| address.node.as_ref() == Some(node));
             assert_eq!(real.addresses_on(node), on.map(|address| address.ip).collect::<Vec<_>>());
@@ -304,12 +304,12 @@ fn many_nodes_match_the_naive_model() {
         pair.place();
         pair.apply(&Operation::EndOfEntry);
         // 9 Nodes of 1 and 51 of 3 have room for 162.
-        assert_eq!(pair.real.homeless_count(), 8, "{policy:?}");
+        assert_eq!(pair.real.unassigned_count(), 8, "{policy:?}");
         for i in [3, 14, 15] {
             pair.real.remove_node(&format!("node-{i}"));
             pair.naive.nodes.remove(format!("node-{i}").as_str());
         }
-        for ip in pair.real.homeless() {
+        for ip in pair.real.unassigned() {
             assert_eq!(pair.real.remove_address(ip), pair.naive.remove_address(ip));
         }
         for i in 0..5 {

@@ -72,7 +72,7 @@ fn the_sequence_changes_exactly_what_antrea_changes() {
 
     scheduler.put_address(ip(A), address("D", 4));
     assert_eq!(changed(&mut scheduler), expect(&[]), "5");
-    assert_eq!(scheduler.homeless(), [ip(A)]);
+    assert_eq!(scheduler.unassigned(), [ip(A)]);
 
     scheduler.put_node(&node2, live(None));
     assert_eq!(changed(&mut scheduler), expect(&[("B", Some("node2")), ("D", Some("node1"))]), "6");
@@ -147,7 +147,7 @@ fn unassigned_ips_are_placed_in_order_when_capacity_appears() {
         scheduler.put_address(ip(text), address(egress, seconds));
     }
     assert_eq!(act(&mut scheduler), []);
-    assert_eq!(scheduler.homeless(), ["10.0.0.1", "10.0.0.2", "10.0.0.3"].map(ip));
+    assert_eq!(scheduler.unassigned(), ["10.0.0.1", "10.0.0.2", "10.0.0.3"].map(ip));
     scheduler.put_node(&name("n"), live(Some(2)));
     let placed: Vec<_> = act(&mut scheduler).into_iter().map(|decision| (decision.ip, decision.why)).collect();
     assert_eq!(placed, [(ip("10.0.0.1"), MoveReason::Homeless), (ip("10.0.0.2"), MoveReason::Homeless)]);
@@ -173,7 +173,7 @@ fn capacity_is_clamped_and_a_cut_takes_the_last_unpinned_first() {
     scheduler.put_node(&name("n"), live(Some(0)));
     act(&mut scheduler);
     assert!(!scheduler.is_pinned(ip("10.0.0.4")), "a pin ends with its Node's room");
-    assert_eq!((scheduler.load("n"), scheduler.homeless_count()), (0, 4));
+    assert_eq!((scheduler.load("n"), scheduler.unassigned_count()), (0, 4));
 }
 
 #[test]

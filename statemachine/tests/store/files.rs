@@ -33,7 +33,7 @@ fn a_row_that_is_flipped_on_disk_is_found_while_the_store_is_open() {
     assert!(flip(&dir, "owner-") > 0, "compression leaves the first name of a chunk as it is");
     let rotten = store.check_files().unwrap_err();
     assert!(matches!(&rotten, StoreError::Rotten { kinds } if kinds.contains(&"Grant")), "{rotten}");
-    store.condemn(&rotten).unwrap();
+    store.mark_corrupt(&rotten).unwrap();
     drop(store);
     let set_aside = Store::open(&dir, options()).unwrap().set_aside.expect("it is set aside");
     assert!(set_aside.why.to_string().contains("Grant"), "{}", set_aside.why);

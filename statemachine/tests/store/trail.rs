@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use holdfast_statemachine::command::{PutSettings, RaiseRules, Retention};
-use holdfast_statemachine::store::{Gap, Interval, Search, Subject, Tenant, Whose};
+use holdfast_statemachine::store::{Gap, Interval, Search, SearchKey, Subject, Tenant};
 use holdfast_statemachine::{Action, PoolKind, Store};
 
 use crate::fixture::{
@@ -34,18 +34,18 @@ impl Log {
         entry.proposed_at
     }
 
-    fn all(&self, whose: Whose<'_>) -> Vec<Interval> {
+    fn all(&self, whose: SearchKey<'_>) -> Vec<Interval> {
         self.0.intervals(whose, Search::page(None, usize::MAX)).unwrap()
     }
 
     fn holders_at(&self, last: u8, at: u64) -> Vec<String> {
         let search = Search { at: Some(at), ..Search::page(None, 100) };
-        let found = self.0.intervals(Whose::Address(address(last)), search).unwrap().into_iter();
+        let found = self.0.intervals(SearchKey::Address(address(last)), search).unwrap().into_iter();
         let holder = |it: Interval| if let Subject::Held { holder, .. } = it.subject { Some(holder) } else { None };
         found.filter_map(holder).map(|holder| holder.to_string()).collect()
     }
 
-    fn cuts(&self, whose: Whose<'_>) -> Vec<Tenant> {
+    fn cuts(&self, whose: SearchKey<'_>) -> Vec<Tenant> {
         self.0.history_coverage(whose).unwrap().cuts.into_keys().collect()
     }
 
@@ -69,7 +69,7 @@ fn a_namespace_pushes_out_only_its_own_records() {
     let mut log = Log::new(&dir.path().join("ledger"), 2, ROWS);
     let held = log.apply(vec![scale("quiet", 3)]);
     log.apply(vec![scale("quiet", 0)]);
-    let quiet = Whose::Owner("statefulset/quiet/set-0/0");
+    let quiet = SearchKey::Owner("statefulset/quiet/set-0/0");
     let before = log.all(quiet);
     assert_eq!(before.len(), 1);
     for round in 0..80 {
@@ -86,8 +86,9 @@ fn a_namespace_pushes_out_only_its_own_records() {
         log.0.check().unwrap();
         assert_eq!((log.all(quiet), log.cuts(quiet)), (before.clone(), Vec::new()));
         assert_eq!(log.holders_at(2, held), ["StatefulSet quiet/set-0 ordinal 0"]);
-        assert_eq!(log.cuts(Whose::Address(address(2))), [Tenant::Namespace("noisy".into())]);
-        let noisy = (0..100).flat_map(|ordinal| log.all(Whose::Owner(&format!("statefulset/noisy/set-0/{ordinal}"))));
+        assert_eq!(log.cuts(SearchKey::Address(address(2))), [Tenant::Namespace("noisy".into())]);
+        let noisy =
+            (0..100).flat_map(|ordinal| log.all(SearchKey::Owner(&format!("statefulset/noisy/set-0/{ordinal}"))));
         let ends: u64 = noisy.map(|it| u64::from(it.from.is_some()) + u64::from(it.to.is_some())).sum();
         assert!((2 * ROWS - 50..=2 * ROWS).contains(&ends), "{ends}");
     }
@@ -108,7 +109,7 @@ fn a_node_does_not_push_out_the_statefulsets_of_its_pods_namespace() {
     for round in 0..40 {
         log.apply((40 * round..40 * (round + 1)).flat_map(sandbox).collect());
     }
-    assert!(!log.cuts(Whose::Owner("node/node-0")).is_empty());
+    assert!(!log.cuts(SearchKey::Owner("node/node-0")).is_empty());
     assert_eq!(log.holders_at(2, held), ["StatefulSet default/set-0 ordinal 0"]);
     log.0.check().unwrap();
 }
@@ -130,7 +131,7 @@ fn the_trail_returns_the_same_intervals_as_the_feed() {
     assert!(short.0.history_extent().first > 200 && short.0.history_trimmed() == 0, "{:?}", short.0.meta());
     let owners = ["named/lasting", "named/owner-3", "egress/egress-0", "node/node-0", "pod/default/web"];
     let addresses = [address(2), address(3), address(4), "10.1.0.1".parse().unwrap()];
-    for whose in owners.map(Whose::Owner).into_iter().chain(addresses.map(Whose::Address)) {
+    for whose in owners.map(SearchKey::Owner).into_iter().chain(addresses.map(SearchKey::Address)) {
         let (mut pages, mut before) = (Vec::new(), None);
         while let [page @ .., last] = &short.0.intervals(whose, Search::page(before, 30)).unwrap()[..] {
             before = Some(last.from.as_ref().unwrap().revision);
@@ -157,14 +158,14 @@ fn the_history_survives_restores_until_it_is_old() {
     let mut log = Log::new(&dir.path().join("ledger"), 1, ROWS);
     let first = log.apply(vec![grant("first", 0), grant("lasting", 0)]);
     let released = log.apply(vec![release("first")]);
-    let (before, after) = (log.all(Whose::Address(address(2))), log.0.history_extent().last());
+    let (before, after) = (log.all(SearchKey::Address(address(2))), log.0.history_extent().last());
     log.restore(&dir.path().join("one"), released + 100);
-    assert_eq!(log.all(Whose::Address(address(2))), before);
+    assert_eq!(log.all(SearchKey::Address(address(2))), before);
     let gap = Gap { from: released, to: released + 100, after, resumes: log.0.history_extent().last() };
 
     let second = log.apply(vec![grant("second", 0), release("lasting")]);
     log.restore(&dir.path().join("two"), second + 100);
-    let coverage = log.0.history_coverage(Whose::Address(address(2))).unwrap();
+    let coverage = log.0.history_coverage(SearchKey::Address(address(2))).unwrap();
     assert_eq!((coverage.revision, coverage.gaps.len(), coverage.gaps[0]), (1, 2, gap));
     let holders = [first - 1, first, released - 1, released, second].map(|at| log.holders_at(2, at).join(","));
     assert_eq!(holders, ["", "first", "first", "", "second"]);
@@ -173,9 +174,9 @@ fn the_history_survives_restores_until_it_is_old() {
     log.apply(vec![Action::PutSettings(PutSettings { history_age: Some(60_000), ..PutSettings::default() })]);
     log.1 += 1_000;
     log.apply(Vec::new());
-    let coverage = log.0.history_coverage(Whose::Address(address(2))).unwrap();
+    let coverage = log.0.history_coverage(SearchKey::Address(address(2))).unwrap();
     assert!(coverage.revision > 1 && coverage.since > second && coverage.gaps.is_empty(), "{coverage:?}");
-    assert_eq!(log.all(Whose::Address(address(3))), []);
+    assert_eq!(log.all(SearchKey::Address(address(3))), []);
     assert_eq!((log.holders_at(2, second), log.0.history_trimmed()), (vec!["second".to_owned()], 0));
     log.0.check().unwrap();
 }

@@ -28,6 +28,7 @@ pub struct Made {
     pub code: u16,
 }
 
+/// An in-process API server with fault injection.
 #[derive(Clone, Default)]
 pub struct Api(Arc<Shared>);
 
@@ -108,6 +109,7 @@ impl Api {
         self.0.state.lock().objects.get(path).cloned().unwrap_or_default()
     }
 
+    /// Deletes an object without a request.
     pub fn remove(&self, path: &str) {
         self.0.state.lock().objects.remove(path);
     }
@@ -147,6 +149,7 @@ impl Api {
         self.0.state.lock().proxied = None;
     }
 
+    /// The requests received so far.
     pub fn made(&self) -> watch::Receiver<Vec<Made>> {
         self.0.made.subscribe()
     }

@@ -112,7 +112,7 @@ impl Controller {
         };
         let applied = self.ledger.apply(&entry);
         applied.changes.iter().for_each(|change| network.trace(&change.event));
-        if applied.changes.iter().any(|it| Placements::depends_on(&it.event)) {
+        if applied.changes.iter().any(|it| Placements::is_affected_by(&it.event)) {
             self.leader.iter_mut().for_each(|it| it.inputs.push_back(Input::LedgerChanged));
         }
         applied.outcomes.iter().all(Result::is_ok)

@@ -15,25 +15,30 @@ use kube::api::PostParams;
 use kube::{Api, Client};
 
 use super::super::names::Namespaced;
-use super::refusal::{ROLES, binding, is_forbidden, unread};
-use crate::certs::bundle::{AUTHORITIES, CERTIFICATE, KEY, PUBLIC, SECRETS};
+use super::errors::{ROLES, api_error, is_forbidden, role_binding_remedy};
+use crate::certs::bundle::{AUTHORITIES, CA_CONFIG_MAP, CERTIFICATE, KEY, SECRET_PREFIX};
 use crate::failure::Failure;
 
 /// The requested token lifetime. A watch presents the token again when it reconnects.
-const VALID: i64 = 12 * 60 * 60;
+const TOKEN_LIFETIME_SECONDS: i64 = 12 * 60 * 60;
 
 /// The certificate of this Secret, or of the highest role whose Secret the user may read.
-pub async fn certificate(client: &Client, namespace: &str, secret: Option<&str>) -> Result<Credentials, Failure> {
+pub async fn fetch_client_certificate(
+    client: &Client,
+    namespace: &str,
+    secret: Option<&str>,
+) -> Result<Credentials, Failure> {
     let secrets = Api::<Secret>::namespaced(client.clone(), namespace);
-    let names = secret.map_or_else(|| ROLES.map(|role| format!("{SECRETS}{role}")).to_vec(), |it| vec![it.to_owned()]);
+    let names =
+        secret.map_or_else(|| ROLES.map(|role| format!("{SECRET_PREFIX}{role}")).to_vec(), |it| vec![it.to_owned()]);
     let answers = join_all(names.iter().map(|name| secrets.get_opt(name))).await;
     let (mut forbidden, mut missing) = (Vec::new(), Vec::new());
     for (name, answer) in names.iter().zip(answers) {
         match answer {
-            Ok(Some(secret)) => return credentials(&format!("Secret {namespace}/{name}"), secret),
+            Ok(Some(secret)) => return credentials_from_secret(&format!("Secret {namespace}/{name}"), secret),
             Ok(None) => missing.push(name.as_str()),
             Err(error) if is_forbidden(&error) => forbidden.push(name.as_str()),
-            Err(error) => return Err(unread(&format!("Secret {name}"), &error, "")),
+            Err(error) => return Err(api_error(&format!("Secret {name}"), &error, "")),
         }
     }
     let missing = (!missing.is_empty()).then(|| {
@@ -41,28 +46,29 @@ pub async fn certificate(client: &Client, namespace: &str, secret: Option<&str>)
         format!("Secret {missing} not found; the CronJob {namespace}/holdfast-certs creates one for each --user")
     });
     let forbidden = (!forbidden.is_empty())
-        .then(|| format!("you may not read the Secret {}; {}", forbidden.join(" or "), binding(namespace)));
+        .then(|| format!("you may not read the Secret {}; {}", forbidden.join(" or "), role_binding_remedy(namespace)));
     let why: Vec<String> = missing.into_iter().chain(forbidden).collect();
     Err(Failure::Refused(format!("no client certificate in namespace {namespace}: {}", why.join("; "))))
 }
 
-fn credentials(from: &str, secret: Secret) -> Result<Credentials, Failure> {
+fn credentials_from_secret(from: &str, secret: Secret) -> Result<Credentials, Failure> {
     let mut data = secret.data.unwrap_or_default();
-    let own = (take(&mut data, from, CERTIFICATE)?, take(&mut data, from, KEY)?);
-    let authorities = take(&mut data, from, AUTHORITIES)?;
+    let own = (take_pem(&mut data, from, CERTIFICATE)?, take_pem(&mut data, from, KEY)?);
+    let authorities = take_pem(&mut data, from, AUTHORITIES)?;
     Credentials::of(authorities, Some(own)).map_err(|error| Failure::Refused(error.to_string()))
 }
 
-fn take(data: &mut BTreeMap<String, ByteString>, from: &str, key: &str) -> Result<PemText, Failure> {
+fn take_pem(data: &mut BTreeMap<String, ByteString>, from: &str, key: &str) -> Result<PemText, Failure> {
     let text = data.remove(key).ok_or_else(|| Failure::Refused(format!("{from} has no {key}")))?;
     Ok(PemText { path: PathBuf::from(format!("{from}, {key}")), text: text.0 })
 }
 
 /// The published CA bundle, for clients that authenticate with a token.
-pub async fn public_authorities(client: &Client, namespace: &str) -> Result<Credentials, Failure> {
+pub async fn fetch_ca_bundle(client: &Client, namespace: &str) -> Result<Credentials, Failure> {
     let maps = Api::<ConfigMap>::namespaced(client.clone(), namespace);
-    let from = format!("ConfigMap {namespace}/{PUBLIC}");
-    let map = maps.get_opt(PUBLIC).await.map_err(|error| unread(&from, &error, &binding(namespace)))?;
+    let from = format!("ConfigMap {namespace}/{CA_CONFIG_MAP}");
+    let map =
+        maps.get_opt(CA_CONFIG_MAP).await.map_err(|error| api_error(&from, &error, &role_binding_remedy(namespace)))?;
     let text = map.and_then(|map| map.data?.remove(AUTHORITIES)).ok_or_else(|| {
         Failure::Refused(format!(
             "CA bundle {AUTHORITIES} not found in {from}: create it with \
@@ -74,12 +80,12 @@ pub async fn public_authorities(client: &Client, namespace: &str) -> Result<Cred
 }
 
 /// Requests a ServiceAccount token whose only audience is Holdfast.
-pub async fn token(client: &Client, account: &Namespaced) -> Result<String, Failure> {
+pub async fn request_token(client: &Client, account: &Namespaced) -> Result<String, Failure> {
     let Namespaced { namespace, name } = account;
     let accounts = Api::<ServiceAccount>::namespaced(client.clone(), namespace);
     let spec = TokenRequestSpec {
         audiences: Some(vec![AUDIENCE.to_owned()]),
-        expiration_seconds: Some(VALID),
+        expiration_seconds: Some(TOKEN_LIFETIME_SECONDS),
         ..TokenRequestSpec::default()
     };
     let request = TokenRequest { spec: Some(spec), ..TokenRequest::default() };
@@ -89,7 +95,7 @@ pub async fn token(client: &Client, account: &Namespaced) -> Result<String, Fail
          --resource=serviceaccounts/token --resource-name={name}, and a RoleBinding"
     );
     let given = accounts.create_token_request(name, &PostParams::default(), &request).await;
-    let given = given.map_err(|error| unread(&what, &error, &remedy))?;
+    let given = given.map_err(|error| api_error(&what, &error, &remedy))?;
     let token = given.status.and_then(|status| status.token).filter(|token| !token.is_empty());
     token.ok_or_else(|| Failure::Refused(format!("{what}: the API server returned no token")))
 }

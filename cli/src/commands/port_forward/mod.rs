@@ -5,14 +5,14 @@
 //! | `replicas` | derives the endpoints from the StatefulSet |
 //! | `identity` | gets the CA bundle, and a certificate or a token |
 //! | `stream` | opens connections, as `kubectl port-forward` does |
-//! | `refusal` | turns API errors into messages with an RBAC remedy |
+//! | `errors` | turns API errors into messages with an RBAC remedy |
 
+mod errors;
 mod identity;
-mod refusal;
 mod replicas;
 mod stream;
 
-pub use identity::{certificate, public_authorities, token};
-pub use refusal::silent;
-pub use replicas::endpoints;
-pub use stream::{CONNECT, through};
+pub use errors::timeout_error;
+pub use identity::{fetch_ca_bundle, fetch_client_certificate, request_token};
+pub use replicas::fetch_endpoints;
+pub use stream::{CONNECT_TIMEOUT, connector};

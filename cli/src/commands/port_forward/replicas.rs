@@ -4,16 +4,16 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::{Api, Client};
 
 use super::super::names::Namespaced;
-use super::refusal::{binding, unread};
+use super::errors::{api_error, role_binding_remedy};
 use crate::failure::Failure;
 
 /// The name of the container's port that replicas listen on.
-const PORT: &str = "grpc";
+const PORT_NAME: &str = "grpc";
 
 /// Why a StatefulSet yields no endpoints.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 enum BadStatefulSet {
-    #[error("none of its containers has a port named {}", PORT)]
+    #[error("none of its containers has a port named {}", PORT_NAME)]
     PortMissing,
     #[error("it has no serviceName, so its Pods have no DNS names")]
     ServiceMissing,
@@ -22,25 +22,28 @@ enum BadStatefulSet {
 }
 
 /// The DNS name and port of each replica, as in its certificate.
-pub async fn endpoints(client: &Client, group: &Namespaced) -> Result<Vec<String>, Failure> {
+pub async fn fetch_endpoints(client: &Client, group: &Namespaced) -> Result<Vec<String>, Failure> {
     let Namespaced { namespace, name } = group;
     let sets = Api::<StatefulSet>::namespaced(client.clone(), namespace);
     let what = format!("StatefulSet {name} in the Namespace {namespace}");
-    let set = sets.get_opt(name).await.map_err(|error| unread(&what, &error, &binding(namespace)))?;
+    let set = sets.get_opt(name).await.map_err(|error| api_error(&what, &error, &role_binding_remedy(namespace)))?;
     let set = set.ok_or_else(|| {
         Failure::Refused(format!(
             "there is no {what}; pass --kubernetes=NAMESPACE/NAME, and find it with: kubectl get statefulsets -A \
              -l app.kubernetes.io/name=holdfast"
         ))
     })?;
-    of(&set, group).map_err(|why| Failure::Refused(format!("{what}: {why}")))
+    derive_endpoints(&set, group).map_err(|why| Failure::Refused(format!("{what}: {why}")))
 }
 
-fn of(set: &StatefulSet, Namespaced { namespace, name }: &Namespaced) -> Result<Vec<String>, BadStatefulSet> {
+fn derive_endpoints(
+    set: &StatefulSet,
+    Namespaced { namespace, name }: &Namespaced,
+) -> Result<Vec<String>, BadStatefulSet> {
     let spec = &set.spec;
     let containers = spec.template.spec.iter().flat_map(|pod| &pod.containers);
     let mut ports = containers.flat_map(|container| container.ports.iter().flatten());
-    let port = ports.find(|port| port.name.as_deref() == Some(PORT));
+    let port = ports.find(|port| port.name.as_deref() == Some(PORT_NAME));
     let port = port.ok_or(BadStatefulSet::PortMissing)?.container_port;
     let service = spec.service_name.as_deref().filter(|service| !service.is_empty());
     let service = service.ok_or(BadStatefulSet::ServiceMissing)?;
@@ -72,7 +75,7 @@ mod tests {
         }});
         change(&mut set["spec"]);
         let group = Namespaced { namespace: "ns".to_owned(), name: "group".to_owned() };
-        of(&serde_json::from_value(set).expect("a StatefulSet"), &group)
+        derive_endpoints(&serde_json::from_value(set).expect("a StatefulSet"), &group)
     }
 
     #[test]

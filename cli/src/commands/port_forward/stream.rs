@@ -13,23 +13,23 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::{Api, Client};
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 
-use super::refusal::{binding, is_forbidden};
+use super::errors::{is_forbidden, role_binding_remedy};
 
 /// The timeout for opening a connection, which passes through the API server and the kubelet to the replica.
-pub const CONNECT: Duration = Duration::from_secs(5);
+pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Opens connections to the Pods of a Namespace over the API server. No port of this machine is used.
-pub fn through(client: Client, namespace: String) -> Connect {
+pub fn connector(client: Client, namespace: String) -> Connect {
     Connect::new(move |address| {
         let (client, namespace) = (client.clone(), namespace.clone());
         Box::pin(async move {
             let pods = Api::<Pod>::namespaced(client, &namespace);
-            let opened = open(&pods, &address).await;
+            let opened = open_port_forward(&pods, &address).await;
             let stream = opened.map_err(|error| {
                 io::Error::other(match error {
                     error if is_forbidden(&error) => {
                         let may_not = format!("you may not forward ports of Pods in the Namespace {namespace}");
-                        format!("{may_not}; {}", binding(&namespace))
+                        format!("{may_not}; {}", role_binding_remedy(&namespace))
                     }
                     // The kubelet's error has only a message.
                     kube::Error::Api(status) => status.message,
@@ -42,7 +42,7 @@ pub fn through(client: Client, namespace: String) -> Connect {
 }
 
 /// Opens a connection to `POD.SERVICE.NAMESPACE.svc:PORT`.
-async fn open(pods: &Api<Pod>, address: &str) -> Result<Forwarded, kube::Error> {
+async fn open_port_forward(pods: &Api<Pod>, address: &str) -> Result<Forwarded, kube::Error> {
     let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
     let pod = host.split('.').next().unwrap_or_default();
     let port = port.parse().expect("`replicas::endpoints` gives a port");

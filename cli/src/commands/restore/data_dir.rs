@@ -4,8 +4,8 @@ use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::commands::backup_file::PARTIAL;
-use crate::commands::output::remark;
+use crate::commands::backup_file::PARTIAL_PREFIX;
+use crate::commands::output::eprint_line;
 use crate::failure::Failure;
 
 /// The file that a running replica has locked.
@@ -13,10 +13,10 @@ const LOCK: &str = "lock";
 /// The subdirectory in which a restore is prepared, so that a failure leaves the replica's data unchanged.
 const STAGING: &str = "staging";
 /// The name prefix of the directories with previous data.
-const REPLACED: &str = "replaced-";
+const REPLACED_PREFIX: &str = "replaced-";
 
 /// The other names in a data directory. `raft/FORMATS.md` describes them.
-const OWN: &str = "identity group bootstrap-version former log log-used ledger ledger.lock snapshots disk-reserve diverged \
+const REPLICA_FILES: &str = "identity group bootstrap-version former log log-used ledger ledger.lock snapshots disk-reserve diverged \
     removed superseded restoring token-keys.json lost+found";
 /// The directory in which `migrate` converts a ledger, before anything locks [`STAGING`].
 const SCRATCH: &str = "scratch";
@@ -44,7 +44,8 @@ impl DataDir {
         let refused = |why: &str| Failure::Usage(format!("--data-dir {}: {why}", path.display()));
         let names = list_names(path).map_err(|error| refused(&error.to_string()))?;
         let marks = [LOCK, "identity"].iter().filter(|name| path.join(name).is_file()).count();
-        let is_foreign = |name: &&String| *name != "lost+found" && (marks == 0 || (marks == 1 && !is_own(name)));
+        let is_foreign =
+            |name: &&String| *name != "lost+found" && (marks == 0 || (marks == 1 && !is_replica_file(name)));
         match names.iter().find(is_foreign) {
             Some(name) => Err(refused(&format!("this is not the data directory of a replica: it has {name}"))),
             None => Ok(()),
@@ -52,10 +53,10 @@ impl DataDir {
     }
 
     /// Returns the directory to restore into, after removing the leftovers of an interrupted restore.
-    pub fn staging(&self) -> Result<PathBuf, Failure> {
+    pub fn prepare_staging(&self) -> Result<PathBuf, Failure> {
         let staging = self.path.join(STAGING);
         if staging.exists() {
-            let is_ours = if staging.join(LOCK).is_file() { is_own } else { is_temporary };
+            let is_ours = if staging.join(LOCK).is_file() { is_replica_file } else { is_temporary };
             if let Some(name) = list_names(&staging)?.iter().find(|name| !is_ours(name)) {
                 let path = staging.join(name);
                 return Err(Failure::Usage(format!("{} is not from a restore: move it elsewhere", path.display())));
@@ -67,18 +68,18 @@ impl DataDir {
 
     /// Moves the replica's data into a new subdirectory, so that the replica starts empty.
     pub fn set_aside(&self) -> Result<(), Failure> {
-        let aside = self.path.join(format!("{REPLACED}{}", jiff::Timestamp::now().as_millisecond()));
+        let aside = self.path.join(format!("{REPLACED_PREFIX}{}", jiff::Timestamp::now().as_millisecond()));
         if move_data(&self.path, &aside)? {
-            remark(format_args!("the previous data is in {}", aside.display()));
+            eprint_line(format_args!("the previous data is in {}", aside.display()));
         }
         Ok(())
     }
 
     /// Replaces the replica's data with the restored data.
-    pub fn commit(&self) -> Result<(), Failure> {
+    pub fn commit_staging(&self) -> Result<(), Failure> {
         self.set_aside()?;
         move_data(&self.path.join(STAGING), &self.path)?;
-        self.staging()?;
+        self.prepare_staging()?;
         Ok(())
     }
 }
@@ -87,16 +88,16 @@ fn list_names(directory: &Path) -> io::Result<Vec<String>> {
     directory.read_dir()?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
 }
 
-fn is_own(name: &str) -> bool {
+fn is_replica_file(name: &str) -> bool {
     let name = name.strip_suffix(".new").unwrap_or(name);
-    OWN.split(' ').chain([LOCK, STAGING]).any(|it| it == name)
-        || [REPLACED, "ledger.bad-"].iter().any(|it| name.starts_with(it))
+    REPLICA_FILES.split(' ').chain([LOCK, STAGING]).any(|it| it == name)
+        || [REPLACED_PREFIX, "ledger.bad-"].iter().any(|it| name.starts_with(it))
         || is_temporary(name)
 }
 
 /// Releases before 0.3.0 began their temporary files with `.tmp`.
 fn is_temporary(name: &str) -> bool {
-    name == SCRATCH || name.starts_with(PARTIAL) || name.starts_with(".tmp")
+    name == SCRATCH || name.starts_with(PARTIAL_PREFIX) || name.starts_with(".tmp")
 }
 
 /// Moves a replica's files durably. Returns whether there were any.
@@ -104,7 +105,7 @@ fn move_data(from: &Path, to: &Path) -> io::Result<bool> {
     let mut names = fs::read_dir(from)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?;
     names.retain(|name| {
         let name = name.to_string_lossy();
-        ![LOCK, STAGING, "lost+found"].contains(&&*name) && !name.starts_with(REPLACED)
+        ![LOCK, STAGING, "lost+found"].contains(&&*name) && !name.starts_with(REPLACED_PREFIX)
     });
     if names.is_empty() {
         return Ok(false);

@@ -26,25 +26,25 @@ use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
 
 use crate::commands::names::Namespaced;
-use crate::commands::output::{remark, say};
+use crate::commands::output::{eprint_line, print_lines};
 use crate::commands::port_forward;
 use crate::failure::Failure;
 
 /// The annotation that has the StatefulSet's size while a restore has scaled it to zero.
-const REPLICAS: &str = "holdfast.dev/replicas-before-restore";
+const REPLICAS_ANNOTATION: &str = "holdfast.dev/replicas-before-restore";
 /// The annotation that names the first member during step 4, so that an interrupted restore resumes there.
-const FOUNDER: &str = "holdfast.dev/restored-replica";
+const FIRST_MEMBER_ANNOTATION: &str = "holdfast.dev/restored-replica";
 /// The claim template of the data directory, as in `deploy/group/statefulset.yaml`.
 const VOLUME: &str = "data";
 /// The data directory. The kubelet expands this in a container's arguments.
 const DATA_DIR: &str = "--data-dir=$(HOLDFAST_DATA_DIR)";
 /// How long a Pod may take to start or stop, and a replica to join. It is the limit of the replicas' startup probe.
 /// The transfer and the restore itself have no limit.
-const PATIENCE: Duration = Duration::from_mins(10);
-const POLL: Duration = Duration::from_millis(500);
-const STOPPED: &str = "the replicas are still stopped: fix the error and run this command again";
+const STEP_TIMEOUT: Duration = Duration::from_mins(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const STOPPED_HINT: &str = "the replicas are still stopped: fix the error and run this command again";
 /// The bytes of a snapshot that are buffered on their way to a Pod.
-const BUFFER: usize = 64 << 10;
+const STDIN_BUFFER_BYTES: usize = 64 << 10;
 
 /// The StatefulSet to restore.
 #[derive(Args, Clone, Debug)]
@@ -63,7 +63,7 @@ pub struct Target {
 /// The command that bootstraps the new Raft cluster in its first member's volume.
 pub struct Plan<'a> {
     /// The first member's Pod. The default is the StatefulSet's first Pod.
-    pub founder: Option<String>,
+    pub first_member: Option<String>,
     /// The arguments of `holdfast`, without the data directory and the address.
     pub args: Vec<String>,
     /// The file for its standard input.
@@ -72,7 +72,7 @@ pub struct Plan<'a> {
 
 impl Target {
     /// Refuses the flags that select a Kubernetes cluster if no StatefulSet is restored.
-    pub fn check(&self) -> Result<(), Failure> {
+    pub fn check_flags(&self) -> Result<(), Failure> {
         if self.kubernetes.is_none() && self.kubeconfig.is_given() {
             return Err(Failure::Usage("--kubeconfig and --context cannot be used with --data-dir".to_owned()));
         }
@@ -82,9 +82,9 @@ impl Target {
     /// Runs all steps. If the plan names no first member, the first Pod's name is passed as `--name`.
     pub async fn restore(&self, plan: Plan<'_>) -> Result<(), Failure> {
         let name = self.kubernetes.as_ref().expect("clap requires it without --data-dir");
-        let replicas = Replicas::read(self.kubeconfig.patient_client().await?, name).await?;
-        let names = replicas.names();
-        let Plan { founder, mut args, input } = plan;
+        let replicas = Replicas::read(self.kubeconfig.retrying_client().await?, name).await?;
+        let names = replicas.pod_names();
+        let Plan { first_member: founder, mut args, input } = plan;
         let founder = founder.unwrap_or_else(|| {
             args.push(format!("--name={}", names[0]));
             names[0].clone()
@@ -92,9 +92,11 @@ impl Target {
         if !names.contains(&founder) {
             return Err(Failure::Usage(format!("survivor: {founder} is not one of {}", names.join(", "))));
         }
-        if let Some(founder) = replicas.set.annotations().get(FOUNDER).filter(|_| !self.force) {
-            remark(format_args!("resuming an interrupted restore: {founder} keeps the data that it was given then"));
-            return replicas.join(founder, &replicas.client_of(founder).await?).await;
+        if let Some(founder) = replicas.set.annotations().get(FIRST_MEMBER_ANNOTATION).filter(|_| !self.force) {
+            eprint_line(format_args!(
+                "resuming an interrupted restore: {founder} keeps the data that it was given then"
+            ));
+            return replicas.add_other_members(founder, &replicas.client_for(founder).await?).await;
         }
         if !self.force && replicas.set.status.as_ref().is_some_and(|status| status.ready_replicas > Some(0)) {
             return Err(Failure::Refused(format!(
@@ -104,25 +106,25 @@ impl Target {
             )));
         }
         replicas.check_claims().await?;
-        let client = replicas.client_of(&founder).await?;
+        let client = replicas.client_for(&founder).await?;
         args.push(format!("--address={}", replicas.address(&founder)));
 
         let found = async {
             replicas.stop().await?;
-            replicas.run(&founder, args, input).await
+            replicas.run_restore_pod(&founder, args, input).await
         };
         let start = format!("kubectl -n {} scale statefulset/{} --replicas={}", name.namespace, name.name, names.len());
         found.await.map_err(|why| {
-            Failure::Replica(format!("{why}\n{STOPPED}. To abort, if {founder} was never restored: `{start}`"))
+            Failure::Replica(format!("{why}\n{STOPPED_HINT}. To abort, if {founder} was never restored: `{start}`"))
         })?;
         let empty_others = async {
             for other in names.iter().filter(|name| **name != founder) {
-                replicas.run(other, vec!["snapshot".into(), "set-aside".into()], None).await?;
+                replicas.run_restore_pod(other, vec!["snapshot".into(), "set-aside".into()], None).await?;
             }
-            replicas.scale(replicas.size, json!({REPLICAS: null, FOUNDER: founder})).await
+            replicas.scale(replicas.size, json!({REPLICAS_ANNOTATION: null, FIRST_MEMBER_ANNOTATION: founder})).await
         };
-        empty_others.await.map_err(|why| Failure::Replica(format!("{why}\n{STOPPED}")))?;
-        replicas.join(&founder, &client).await
+        empty_others.await.map_err(|why| Failure::Replica(format!("{why}\n{STOPPED_HINT}")))?;
+        replicas.add_other_members(&founder, &client).await
     }
 }
 
@@ -139,8 +141,8 @@ struct Replicas {
 impl Replicas {
     async fn read(client: kube::Client, Namespaced { namespace, name }: &Namespaced) -> Result<Replicas, Failure> {
         let what = format!("StatefulSet {name} in the Namespace {namespace}");
-        let set: StatefulSet = Api::namespaced(client.clone(), namespace).get(name).await.map_err(failed(&what))?;
-        let noted = || set.annotations().get(REPLICAS)?.parse::<i32>().ok();
+        let set: StatefulSet = Api::namespaced(client.clone(), namespace).get(name).await.map_err(api_error(&what))?;
+        let noted = || set.annotations().get(REPLICAS_ANNOTATION)?.parse::<i32>().ok();
         let size = set.spec.replicas.filter(|size| *size > 0).or_else(noted).filter(|size| *size > 0);
         let size = size.ok_or_else(|| Failure::Refused(format!("{what} has 0 replicas: scale it back up first")))?;
         let container = set.spec.template.spec.iter().flat_map(|pod| &pod.containers).find_map(|container| {
@@ -151,7 +153,7 @@ impl Replicas {
         Ok(Replicas { client, namespace: namespace.clone(), set, size, container })
     }
 
-    fn names(&self) -> Vec<String> {
+    fn pod_names(&self) -> Vec<String> {
         let first = self.set.spec.ordinals.as_ref().and_then(|ordinals| ordinals.start).unwrap_or(0);
         (first..first + self.size).map(|ordinal| format!("{}-{ordinal}", self.set.name_any())).collect()
     }
@@ -166,12 +168,13 @@ impl Replicas {
     }
 
     /// A client of one replica, which connects at its first call.
-    async fn client_of(&self, replica: &str) -> Result<Client, Failure> {
-        let credentials = port_forward::certificate(&self.client, &self.namespace, Some("holdfast-admin")).await?;
+    async fn client_for(&self, replica: &str) -> Result<Client, Failure> {
+        let credentials =
+            port_forward::fetch_client_certificate(&self.client, &self.namespace, Some("holdfast-admin")).await?;
         let access = Access {
             credentials: Some(Arc::new(credentials)),
-            connect: port_forward::through(self.client.clone(), self.namespace.clone()),
-            connect_timeout: Some(port_forward::CONNECT),
+            connect: port_forward::connector(self.client.clone(), self.namespace.clone()),
+            connect_timeout: Some(port_forward::CONNECT_TIMEOUT),
             ..Access::default()
         };
         Ok(Client::with_access([self.address(replica)], &access)?.with_timeout(Duration::from_secs(30)))
@@ -180,9 +183,9 @@ impl Replicas {
     /// The Pods of a restore have no anti-affinity to each other, so they must not decide where a volume is.
     async fn check_claims(&self) -> Result<(), Failure> {
         let claims = Api::<PersistentVolumeClaim>::namespaced(self.client.clone(), &self.namespace);
-        for name in self.names().iter().map(|replica| format!("{VOLUME}-{replica}")) {
+        for name in self.pod_names().iter().map(|replica| format!("{VOLUME}-{replica}")) {
             let what = format!("PersistentVolumeClaim {name}");
-            let claim = claims.get_opt(&name).await.map_err(failed(&what))?;
+            let claim = claims.get_opt(&name).await.map_err(api_error(&what))?;
             let phase = claim.and_then(|claim| claim.status?.phase).unwrap_or_else(|| "missing".to_owned());
             if phase != "Bound" {
                 return Err(Failure::Refused(format!(
@@ -194,10 +197,10 @@ impl Replicas {
     }
 
     /// Adds the other replicas to the new Raft cluster, and promotes them to voters.
-    async fn join(&self, founder: &str, client: &Client) -> Result<(), Failure> {
-        let names = self.names();
+    async fn add_other_members(&self, founder: &str, client: &Client) -> Result<(), Failure> {
+        let names = self.pod_names();
         for other in names.iter().filter(|name| *name != founder) {
-            remark(format_args!("adding {other}"));
+            eprint_line(format_args!("adding {other}"));
             let promote = async || client.member_promote(v1::MemberPromoteRequest { name: other.clone() }).await;
             let joined = async || {
                 let members = client.member_list(v1::MemberListRequest {}).await?.items;
@@ -215,38 +218,38 @@ impl Replicas {
         }
         let read = async || client.member_list(v1::MemberListRequest {}).await.map(drop);
         retry("holdfast member list", read).await?;
-        self.scale(self.size, json!({FOUNDER: null})).await?;
-        say(format_args!("restored: the members are {}", names.join(", ")))
+        self.scale(self.size, json!({FIRST_MEMBER_ANNOTATION: null})).await?;
+        print_lines(format_args!("restored: the members are {}", names.join(", ")))
     }
 
     async fn scale(&self, to: i32, annotations: Value) -> Result<(), Failure> {
         let patch = Patch::Merge(json!({"metadata": {"annotations": annotations}, "spec": {"replicas": to}}));
         let sets = Api::<StatefulSet>::namespaced(self.client.clone(), &self.namespace);
         let name = self.set.name_any();
-        sets.patch(&name, &PatchParams::default(), &patch).await.map_err(failed(&format!("StatefulSet {name}")))?;
+        sets.patch(&name, &PatchParams::default(), &patch).await.map_err(api_error(&format!("StatefulSet {name}")))?;
         Ok(())
     }
 
     /// Stops the replicas, and the Pods of an interrupted restore.
     async fn stop(&self) -> Result<(), Failure> {
-        remark("stopping the replicas. If a Node is off, delete its Pod with `kubectl delete pod --force`");
-        self.scale(0, json!({REPLICAS: self.size.to_string(), FOUNDER: null})).await?;
-        for replica in self.names() {
-            self.delete(&format!("{replica}-restore")).await?;
-            self.gone(&replica).await?;
+        eprint_line("stopping the replicas. If a Node is off, delete its Pod with `kubectl delete pod --force`");
+        self.scale(0, json!({REPLICAS_ANNOTATION: self.size.to_string(), FIRST_MEMBER_ANNOTATION: null})).await?;
+        for replica in self.pod_names() {
+            self.delete_pod(&format!("{replica}-restore")).await?;
+            self.await_pod_deletion(&replica).await?;
         }
         Ok(())
     }
 
-    async fn delete(&self, pod: &str) -> Result<(), Failure> {
+    async fn delete_pod(&self, pod: &str) -> Result<(), Failure> {
         match self.pods().delete(pod, &DeleteParams::default()).await {
             Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
-            Err(error) => Err(failed(&format!("Pod {pod}"))(error)),
-            Ok(_) => self.gone(pod).await,
+            Err(error) => Err(api_error(&format!("Pod {pod}"))(error)),
+            Ok(_) => self.await_pod_deletion(pod).await,
         }
     }
 
-    async fn gone(&self, pod: &str) -> Result<(), Failure> {
+    async fn await_pod_deletion(&self, pod: &str) -> Result<(), Failure> {
         let is_gone = async || match self.pods().get_opt(pod).await.map_err(PodWaitError::Api)? {
             Some(_) => Err(PodWaitError::Running),
             None => Ok(()),
@@ -255,7 +258,7 @@ impl Replicas {
     }
 
     /// The phase of a Pod, once it has started.
-    async fn phase(&self, pod: &str) -> Result<String, Failure> {
+    async fn await_pod_start(&self, pod: &str) -> Result<String, Failure> {
         let started = async || {
             let read = self.pods().get(pod).await.map_err(PodWaitError::Api)?;
             let phase = read.status.and_then(|status| status.phase).filter(|phase| phase != "Pending");
@@ -265,19 +268,19 @@ impl Replicas {
     }
 
     /// Runs `holdfast` with a replica's volume, and prints its log.
-    async fn run(&self, replica: &str, args: Vec<String>, input: Option<&Path>) -> Result<(), Failure> {
-        let pod = self.pod(replica, args, input.is_some());
+    async fn run_restore_pod(&self, replica: &str, args: Vec<String>, input: Option<&Path>) -> Result<(), Failure> {
+        let pod = self.build_restore_pod(replica, args, input.is_some());
         let (name, pods) = (pod.name_any(), self.pods());
         let what = format!("Pod {name}");
-        remark(format_args!("running {what}"));
-        pods.create(&PostParams::default(), &pod).await.map_err(failed(&what))?;
-        let mut phase = self.phase(&name).await?;
+        eprint_line(format_args!("running {what}"));
+        pods.create(&PostParams::default(), &pod).await.map_err(api_error(&what))?;
+        let mut phase = self.await_pod_start(&name).await?;
         // The connection has to stay open until the Pod has read everything.
         let mut attached = None;
         if let Some(file) = input.filter(|_| phase == "Running") {
-            let streams = AttachParams::default().stdin(true).stderr(false).max_stdin_buf_size(BUFFER);
+            let streams = AttachParams::default().stdin(true).stderr(false).max_stdin_buf_size(STDIN_BUFFER_BYTES);
             let streams = streams.container(&self.container.0.name);
-            let process = attached.insert(pods.attach(&name, &streams).await.map_err(failed(&what))?);
+            let process = attached.insert(pods.attach(&name, &streams).await.map_err(api_error(&what))?);
             let mut stdin = process.stdin().expect("it was asked for");
             let mut file = tokio::fs::File::open(file).await?;
             let send = async {
@@ -291,19 +294,19 @@ impl Replicas {
             }
         }
         while phase == "Running" {
-            tokio::time::sleep(POLL).await;
-            phase = self.phase(&name).await?;
+            tokio::time::sleep(POLL_INTERVAL).await;
+            phase = self.await_pod_start(&name).await?;
         }
         drop(attached);
         let params = LogParams { container: Some(self.container.0.name.clone()), ..LogParams::default() };
         let log = pods.logs(&name, &params).await.unwrap_or_else(|error| format!("no log: {}", cause(&error)));
-        log.lines().for_each(|line| remark(format_args!("  {line}")));
-        self.delete(&name).await?;
+        log.lines().for_each(|line| eprint_line(format_args!("  {line}")));
+        self.delete_pod(&name).await?;
         if phase == "Succeeded" { Ok(()) } else { Err(Failure::Replica(format!("{what}: {phase}"))) }
     }
 
     /// A Pod with a replica's image, user, environment and volume. It has no labels, so no Service selects it.
-    fn pod(&self, replica: &str, mut args: Vec<String>, has_input: bool) -> Pod {
+    fn build_restore_pod(&self, replica: &str, mut args: Vec<String>, has_input: bool) -> Pod {
         args.push(DATA_DIR.to_owned());
         let container = Container {
             args: Some(args),
@@ -332,7 +335,7 @@ impl Replicas {
     }
 }
 
-fn failed(what: &str) -> impl Fn(kube::Error) -> Failure {
+fn api_error(what: &str) -> impl Fn(kube::Error) -> Failure {
     move |error| Failure::Refused(format!("{what}: {}", cause(&error)))
 }
 
@@ -347,14 +350,14 @@ enum PodWaitError {
     Pending { namespace: String, pod: String },
 }
 
-/// Repeats an attempt until it succeeds, or fails with its last error after [`PATIENCE`].
+/// Repeats an attempt until it succeeds, or fails with its last error after [`STEP_TIMEOUT`].
 async fn retry<T, E: Display>(what: &str, attempt: impl AsyncFn() -> Result<T, E>) -> Result<T, Failure> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + STEP_TIMEOUT;
     loop {
         match attempt().await {
             Ok(done) => return Ok(done),
             Err(why) if Instant::now() > deadline => return Err(Failure::Replica(format!("{what}: {why}"))),
-            Err(_) => tokio::time::sleep(POLL).await,
+            Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
         }
     }
 }

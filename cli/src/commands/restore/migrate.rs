@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use clap::Args;
 use holdfast_raft::{FirstFormat, Summary};
 
-use super::{DataDir, RAISE, address};
-use crate::commands::output::{remark, say};
+use super::{DEFAULT_RAISE, DataDir, parse_address};
+use crate::commands::output::{eprint_line, print_lines};
 use crate::failure::Failure;
 
 /// See `holdfast migrate --help`.
@@ -16,7 +16,7 @@ pub struct MigrateArgs {
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
     /// The address at which other replicas will reach this one [default: its previous address]
-    #[arg(long, value_name = "HOST:PORT", value_parser = address)]
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
     address: Option<String>,
 }
 
@@ -24,16 +24,17 @@ pub struct MigrateArgs {
 pub async fn migrate(args: MigrateArgs) -> Result<(), Failure> {
     let original = FirstFormat::open(&args.data_dir)?;
     let data_dir = DataDir::lock(&args.data_dir)?;
-    let staging = data_dir.staging()?;
+    let staging = data_dir.prepare_staging()?;
     let founded = async {
         let remains = original.convert(&staging, args.address)?;
-        Ok::<_, Failure>((remains.summary()?.members, remains.found_group(RAISE).await?))
+        Ok::<_, Failure>((remains.summary()?.members, remains.found_group(DEFAULT_RAISE).await?))
     };
-    let (members, Summary { name, cluster, revision, .. }) = founded.await.inspect_err(|_| drop(data_dir.staging()))?;
-    data_dir.commit()?;
+    let (members, Summary { name, cluster, revision, .. }) =
+        founded.await.inspect_err(|_| drop(data_dir.prepare_staging()))?;
+    data_dir.commit_staging()?;
     if members.len() > 1 {
-        remark("WARNING: never start another previous member with its old data: it could allocate duplicate IPs");
+        eprint_line("WARNING: never start another previous member with its old data: it could allocate duplicate IPs");
     }
     let group = cluster.map(|id| id.to_string()).unwrap_or_default();
-    say(format_args!("{name} is the only member of the new cluster {group}: revision {revision}"))
+    print_lines(format_args!("{name} is the only member of the new cluster {group}: revision {revision}"))
 }

@@ -21,31 +21,31 @@ use holdfast_server::config::member_name;
 use holdfast_server::wire::{self, words};
 
 use super::backup_file;
-use super::output::{remark, remarks, say};
+use super::output::{eprint_line, eprint_lines, print_lines};
 use crate::failure::Failure;
 pub use data_dir::DataDir;
 use kubernetes::{Plan, Target};
 pub use migrate::{MigrateArgs, migrate};
 
 /// The default of `--raise`.
-const RAISE: u64 = 1_000_000_000;
+const DEFAULT_RAISE: u64 = 1_000_000_000;
 /// The maximum of `--raise`, so that index and revision stay exact as JSON numbers.
 const RAISE_MAX: u64 = 1_000_000_000_000;
-const SEGMENTS_AT_ONCE: usize = 16;
+const DOWNLOAD_CONCURRENCY: usize = 16;
 /// The file name that stands for standard input.
 const STDIN: &str = "-";
 
 /// The only member of the new Raft cluster.
 #[derive(Args, Clone, Debug)]
-struct Founder {
+struct FirstMember {
     /// The data directory; its replica must be stopped
     #[arg(long, visible_alias = "data", value_name = "DIR", required_unless_present = "kubernetes")]
     data_dir: Option<PathBuf>,
     /// The address at which other replicas will reach this one [default: its previous address]
-    #[arg(long, value_name = "HOST:PORT", value_parser = address)]
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
     address: Option<String>,
     /// Raise the log index and the revision by at least this much; it must exceed the number of lost changes
-    #[arg(long, value_name = "COUNT", default_value_t = RAISE)]
+    #[arg(long, value_name = "COUNT", default_value_t = DEFAULT_RAISE)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=RAISE_MAX))]
     raise: u64,
     /// Refuse to create a data directory on overlayfs or tmpfs
@@ -63,7 +63,7 @@ Examples:
   holdfast recover --kubernetes --survivor holdfast-1 --force-new-group")]
 pub struct RecoverArgs {
     #[command(flatten)]
-    founder: Founder,
+    founder: FirstMember,
     /// Create the new Raft cluster. Without it, the command only describes the data and exits with 2
     #[arg(long)]
     force_new_group: bool,
@@ -103,19 +103,19 @@ pub struct RestoreArgs {
     #[arg(long, conflicts_with = "kubernetes")]
     replace: bool,
     #[command(flatten)]
-    founder: Founder,
+    founder: FirstMember,
     #[command(flatten)]
     target: Target,
 }
 
-fn address(text: &str) -> Result<String, wire::Invalid> {
+fn parse_address(text: &str) -> Result<String, wire::Invalid> {
     wire::host_and_port("address", text.to_owned())
 }
 
 /// Runs `recover`.
 pub async fn recover(args: RecoverArgs) -> Result<(), Failure> {
     let RecoverArgs { founder, force_new_group, from, name, survivor, target } = args;
-    target.check()?;
+    target.check_flags()?;
     founder.check_storage()?;
     let unchanged = || {
         let how = "--force-new-group makes this replica the only member of a new Raft cluster";
@@ -126,30 +126,30 @@ pub async fn recover(args: RecoverArgs) -> Result<(), Failure> {
             return unchanged();
         }
         let args = vec!["recover".into(), "--force-new-group".into(), format!("--raise={}", founder.raise)];
-        return target.restore(Plan { founder: survivor, args, input: None }).await;
+        return target.restore(Plan { first_member: survivor, args, input: None }).await;
     };
     let remains = match from {
         Some(file) => Remains::from_snapshot(&file, data_dir, name, founder.address.clone())?,
         None => Remains::open(data_dir, founder.address.clone())?,
     };
     if force_new_group {
-        return founder.found_group(remains).await;
+        return founder.bootstrap_cluster(remains).await;
     }
-    remarks(describe(&remains.summary()?));
+    eprint_lines(describe_recovery(&remains.summary()?));
     unchanged()
 }
 
 /// Runs `snapshot restore`.
 pub async fn restore(args: RestoreArgs) -> Result<(), Failure> {
-    args.target.check()?;
+    args.target.check_flags()?;
     args.founder.check_storage()?;
     match &args.founder.data_dir {
-        None => args.target.restore(plan(&args)?).await,
+        None => args.target.restore(build_pod_plan(&args)?).await,
         Some(data_dir) if args.replace => {
             std::fs::create_dir_all(data_dir)?;
             let data_dir = DataDir::lock(data_dir)?;
-            restore_into(&data_dir.staging()?, &args).await?;
-            data_dir.commit()
+            restore_into(&data_dir.prepare_staging()?, &args).await?;
+            data_dir.commit_staging()
         }
         Some(data_dir) => restore_into(data_dir, &args).await,
     }
@@ -157,7 +157,7 @@ pub async fn restore(args: RestoreArgs) -> Result<(), Failure> {
 
 /// Builds the arguments for the same restore in a Pod. A file is verified first, because the replicas are stopped for
 /// it.
-fn plan(args: &RestoreArgs) -> Result<Plan<'_>, Failure> {
+fn build_pod_plan(args: &RestoreArgs) -> Result<Plan<'_>, Failure> {
     let mut words = ["snapshot", "restore", "--replace"].map(String::from).to_vec();
     words.push(format!("--raise={}", args.founder.raise));
     match args.file.as_deref() {
@@ -176,7 +176,7 @@ fn plan(args: &RestoreArgs) -> Result<Plan<'_>, Failure> {
     words.extend(args.archive.iter().map(|archive| format!("--archive={archive}")));
     words.extend(args.group.iter().map(|group| format!("--group={group}")));
     words.extend(args.partial.then(|| "--partial".to_owned()));
-    Ok(Plan { founder: None, args: words, input: args.file.as_deref() })
+    Ok(Plan { first_member: None, args: words, input: args.file.as_deref() })
 }
 
 async fn restore_into(data_dir: &Path, args: &RestoreArgs) -> Result<(), Failure> {
@@ -186,39 +186,39 @@ async fn restore_into(data_dir: &Path, args: &RestoreArgs) -> Result<(), Failure
     let temporary = || std::fs::create_dir_all(data_dir).and_then(|()| backup_file::create_partial(data_dir));
     let Some(archive) = archive else {
         let file = file.as_deref().expect("it is required without --archive");
-        let remains = if let Some(mut stream) = backup_file::stream(file)? {
+        let remains = if let Some(mut stream) = backup_file::open_if_stream(file)? {
             let mut copy = temporary()?;
             std::io::copy(&mut stream, &mut copy)?;
             unpack(copy.path())?
         } else {
             unpack(file)?
         };
-        return founder.found_group(remains).await;
+        return founder.bootstrap_cluster(remains).await;
     };
-    let folder = folder_of(archive, group.clone()).await?;
+    let folder = open_archive_folder(archive, group.clone()).await?;
     let copy = temporary()?;
     let index = fetch_snapshot(&folder, copy.path()).await?;
     let remains = unpack(copy.path())?;
     drop(copy);
     let later = stream::iter(folder.segments.iter().copied().filter(|(_, last)| *last > index));
-    let mut segments = later.map(|range| folder.get_segment(range)).buffered(SEGMENTS_AT_ONCE);
+    let mut segments = later.map(|range| folder.get_segment(range)).buffered(DOWNLOAD_CONCURRENCY);
     while let Some(segment) = segments.next().await {
         match remains.replay(&segment?).await {
             Err(why @ (Error::ArchiveGap { .. } | Error::Undecodable { .. })) => {
                 if !partial {
                     return Err(Failure::Refused(format!("archive: {why}: use --partial to restore up to that point")));
                 }
-                remark(format_args!("warning: skipping the rest of the archive's log: {why}"));
+                eprint_line(format_args!("warning: skipping the rest of the archive's log: {why}"));
                 break;
             }
             replayed => replayed?,
         }
     }
-    founder.found_group(remains).await
+    founder.bootstrap_cluster(remains).await
 }
 
 /// Opens the archive's folder of this Raft cluster, or of its only one.
-async fn folder_of(archive: &Location, group: Option<String>) -> Result<Folder, Failure> {
+async fn open_archive_folder(archive: &Location, group: Option<String>) -> Result<Folder, Failure> {
     if let Location::Directory(path) = archive {
         path.read_dir().map_err(|error| Failure::Usage(format!("--archive {}: {error}", path.display())))?;
     }
@@ -249,14 +249,16 @@ async fn fetch_snapshot(folder: &Folder, to: &Path) -> Result<u64, Failure> {
         folder.get_snapshot(*index, to).await?;
         match Contents::read(to) {
             Ok(contents) => return Ok(contents.index),
-            Err(Error::Store(why)) => remark(format_args!("warning: the snapshot of entry {index} is damaged: {why}")),
+            Err(Error::Store(why)) => {
+                eprint_line(format_args!("warning: the snapshot of entry {index} is damaged: {why}"))
+            }
             Err(error) => return Err(error.into()),
         }
     }
     Err(Failure::Refused("archive: no intact snapshot of this Raft cluster".to_owned()))
 }
 
-impl Founder {
+impl FirstMember {
     fn check_storage(&self) -> Result<(), Failure> {
         if let (Some(data_dir), Some(true)) = (&self.data_dir, self.require_persistent_storage) {
             EphemeralStorage::Refuse.check(data_dir)?;
@@ -264,23 +266,27 @@ impl Founder {
         Ok(())
     }
 
-    async fn found_group(&self, remains: Remains) -> Result<(), Failure> {
-        remarks(describe(&remains.summary()?));
+    async fn bootstrap_cluster(&self, remains: Remains) -> Result<(), Failure> {
+        eprint_lines(describe_recovery(&remains.summary()?));
         let Summary { name, cluster, last_log, revision, .. } = remains.found_group(self.raise).await?;
-        remark(
+        eprint_line(
             "WARNING: restore only one replica, and never start another with its old data: both could allocate one IP",
         );
-        remark(
+        eprint_line(
             "start the others with empty data directories, and add each with `holdfast member add NAME --address HOST:PORT`",
         );
-        remark("WARNING: if the old cluster still has a quorum, starting this replica stops it: use `member replace`");
+        eprint_line(
+            "WARNING: if the old cluster still has a quorum, starting this replica stops it: use `member replace`",
+        );
         let group = cluster.map(|id| id.to_string()).unwrap_or_default();
-        say(format_args!("{name} is the only member of the new cluster {group}: entry {last_log}, revision {revision}"))
+        print_lines(format_args!(
+            "{name} is the only member of the new cluster {group}: entry {last_log}, revision {revision}"
+        ))
     }
 }
 
 /// Describes the surviving data, and which writes are lost.
-fn describe(summary: &Summary) -> String {
+fn describe_recovery(summary: &Summary) -> String {
     let Summary { name, cluster, members, last_log, term, applied, revision, time } = summary;
     let (members, time) = (members.join(", "), words::time(*time));
     let group = cluster.map_or_else(|| "a snapshot".to_owned(), |cluster| format!("cluster {cluster}"));

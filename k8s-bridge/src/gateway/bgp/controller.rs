@@ -66,12 +66,12 @@ impl BgpController {
         tokio::select! {
             () = Box::pin(of_policies.run(AbsenceCheck::Crd(DEFINITION), put_policies)) => {}
             () = Box::pin(of_secret.run(AbsenceCheck::BuiltIn, put_secret)) => {}
-            () = Box::pin(writer::write(api, reports)) => {}
-            () = self.follow(nodes, policies, secret, &secret_name, put_reports) => {}
+            () = Box::pin(writer::write_reports(api, reports)) => {}
+            () = self.handle_events(nodes, policies, secret, &secret_name, put_reports) => {}
         }
     }
 
-    async fn follow(
+    async fn handle_events(
         mut self,
         mut nodes: mpsc::UnboundedReceiver<WatchEvent>,
         mut policies: watch::Receiver<Listing>,
@@ -87,17 +87,17 @@ impl BgpController {
                     return;
                 },
                 Ok(()) = policies.changed() => {
-                    self.note_policies(policies.borrow_and_update().clone());
+                    self.handle_policies(policies.borrow_and_update().clone());
                     needs_reports = true;
                 }
                 Ok(()) = conflicts.changed() => needs_reports = true,
                 Ok(()) = secret.changed() => {
-                    self.note_secret(&secret.borrow_and_update());
+                    self.handle_secret(&secret.borrow_and_update());
                     needs_reports = true;
                 }
             }
             for event in batch {
-                self.note_node(event);
+                self.handle_node_event(event);
             }
             let Some(objects) = self.policies.objects.as_ref().filter(|_| self.has_nodes) else { continue };
             if self.index.has_changed() {
@@ -114,15 +114,16 @@ impl BgpController {
         }
     }
 
-    fn note_policies(&mut self, listing: Listing) {
+    fn handle_policies(&mut self, listing: Listing) {
         let objects = listing.objects.iter().flatten();
-        self.index.put_policies(objects.map(|(name, it)| (Name::from(name.as_str()), Policy::read(it))).collect());
+        self.index
+            .put_policies(objects.map(|(name, it)| (Name::from(name.as_str()), Policy::from_object(it))).collect());
         self.policies = listing;
     }
 
-    fn note_secret(&mut self, listing: &Listing) {
+    fn handle_secret(&mut self, listing: &Listing) {
         if let Some(objects) = &listing.objects {
-            let passwords = Passwords::read(objects.get(SECRET).map(Arc::as_ref));
+            let passwords = Passwords::from_secret(objects.get(SECRET).map(Arc::as_ref));
             if !passwords.has_secret && self.index.passwords().is_some_and(|before| before.has_secret) {
                 warn!("Secret {SECRET} was deleted; BGP sessions no longer have passwords");
             }
@@ -131,7 +132,7 @@ impl BgpController {
         self.secret_failure.clone_from(&listing.failure);
     }
 
-    fn note_node(&mut self, event: WatchEvent) {
+    fn handle_node_event(&mut self, event: WatchEvent) {
         match event {
             WatchEvent::Version { live, .. } => {
                 if let Ok(Object::Node(node)) = &live.object {

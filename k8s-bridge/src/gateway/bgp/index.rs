@@ -85,12 +85,14 @@ impl PolicyIndex {
     pub fn take_changes(&mut self) -> Vec<(Name, Option<SpeakerConfig>)> {
         let mut changes = Vec::new();
         for node in std::mem::take(&mut self.stale) {
-            self.rematch(&node);
+            self.rematch_node(&node);
             let Some((_, router_id)) = self.nodes.get(&node) else {
                 changes.extend(self.configs.remove(&node).map(|_| (node, None)));
                 continue;
             };
-            if let Some(config) = self.config(&node, *router_id).filter(|it| self.configs.get(&node) != Some(it)) {
+            if let Some(config) =
+                self.compute_config(&node, *router_id).filter(|it| self.configs.get(&node) != Some(it))
+            {
                 self.configs.insert(node.clone(), config.clone());
                 changes.push((node, Some(config)));
             }
@@ -98,7 +100,7 @@ impl PolicyIndex {
         changes
     }
 
-    fn rematch(&mut self, node: &Name) {
+    fn rematch_node(&mut self, node: &Name) {
         let before = self.matches.remove(node).unwrap_or_default();
         for policy in &before {
             let winners = self.winners.entry(policy.clone()).or_default();
@@ -122,7 +124,7 @@ impl PolicyIndex {
     }
 
     /// `None` if the Node must keep its configuration: a typo or an unreadable Secret must not end or weaken a session.
-    fn config(&self, node: &Name, router_id: Ipv4Addr) -> Option<SpeakerConfig> {
+    fn compute_config(&self, node: &Name, router_id: Ipv4Addr) -> Option<SpeakerConfig> {
         let lacks_selector = |policy: &Policy| policy.selector.is_none();
         let name = self.matches.get(node).and_then(|all| all.first());
         let may_be_of_invalid = match self.configs.get(node) {
@@ -141,7 +143,8 @@ impl PolicyIndex {
             return Some(SpeakerConfig::Off);
         }
         let passwords = self.passwords.as_ref().filter(|_| policy.problems.is_empty())?;
-        let peers = policy.peers.iter().map(|peer| BgpPeer { password: passwords.of(peer).cloned(), ..peer.clone() });
+        let peers =
+            policy.peers.iter().map(|peer| BgpPeer { password: passwords.for_peer(peer).cloned(), ..peer.clone() });
         Some(SpeakerConfig::On { policy: name.clone(), local_asn: policy.local_asn, router_id, peers: peers.collect() })
     }
 }

@@ -22,27 +22,27 @@ pub struct Passwords {
 }
 
 impl Passwords {
-    pub fn read(secret: Option<&DynamicObject>) -> Passwords {
+    pub fn from_secret(secret: Option<&DynamicObject>) -> Passwords {
         let data = secret.and_then(|it| it.data["data"].as_object()).into_iter().flatten();
         let by_peer = data.filter_map(|(key, value)| {
             let bytes = STANDARD.decode(value.as_str()?).ok().filter(|it| !it.is_empty())?;
-            Some((peer_of(key)?, Password(bytes.into())))
+            Some((parse_secret_key(key)?, Password(bytes.into())))
         });
         Passwords { has_secret: secret.is_some(), by_peer: by_peer.collect() }
     }
 
-    pub fn of(&self, peer: &BgpPeer) -> Option<&Password> {
+    pub fn for_peer(&self, peer: &BgpPeer) -> Option<&Password> {
         self.by_peer.get(&(peer.address, peer.asn))
     }
 }
 
 /// A peer's key, `ADDRESS-ASN`. The API server allows no colon in a key, so an IPv6 address has `-` in its place.
-pub fn key_of(peer: &BgpPeer) -> String {
+pub fn format_secret_key(peer: &BgpPeer) -> String {
     format!("{}-{}", peer.address, peer.asn).replace(':', "-")
 }
 
 /// Accepts any spelling of an IPv6 address, with any separator that a Secret's key may contain.
-fn peer_of(key: &str) -> Option<(IpAddr, u32)> {
+fn parse_secret_key(key: &str) -> Option<(IpAddr, u32)> {
     let (address, asn) = key.rsplit_once('-')?;
     let address = address.parse::<IpAddr>().or_else(|_| address.replace(['-', '_', '.'], ":").parse()).ok()?;
     Some((address.to_canonical(), asn.parse().ok()?))

@@ -8,18 +8,18 @@ use kube::api::DynamicObject;
 use serde_json::{Value, json};
 
 use super::index::PolicyIndex;
-use super::passwords::{PASSWORD_MAX, Passwords, key_of};
+use super::passwords::{PASSWORD_MAX, Passwords, format_secret_key};
 use super::policy::Policy;
 use crate::gateway::view::BgpConflicts;
 
 /// The maximum number of items in a message.
-const NAMED_MAX: usize = 10;
-const LIMITS: &str = "the speaker advertises only egress IPs, accepts no connections, needs a hold timer, and \
+const LISTED_MAX: usize = 10;
+const SPEAKER_LIMITS: &str = "the speaker advertises only egress IPs, accepts no connections, needs a hold timer, and \
                       takes its graceful restart time from the agent's --restart-lease";
 
 /// One condition of a BGPPolicy.
 #[derive(Clone, Debug)]
-pub struct Verdict {
+pub struct PolicyCondition {
     kind: ConditionType,
     holds: bool,
     reason: ConditionReason,
@@ -28,13 +28,13 @@ pub struct Verdict {
     pub event: Option<EventReason>,
 }
 
-impl Verdict {
-    fn good(kind: ConditionType, reason: ConditionReason, message: String) -> Verdict {
-        Verdict { kind, holds: true, reason, message, event: None }
+impl PolicyCondition {
+    fn passing(kind: ConditionType, reason: ConditionReason, message: String) -> PolicyCondition {
+        PolicyCondition { kind, holds: true, reason, message, event: None }
     }
 
-    fn bad(kind: ConditionType, reason: ConditionReason, event: EventReason, message: String) -> Verdict {
-        Verdict { kind, holds: false, reason, message, event: Some(event) }
+    fn failing(kind: ConditionType, reason: ConditionReason, event: EventReason, message: String) -> PolicyCondition {
+        PolicyCondition { kind, holds: false, reason, message, event: Some(event) }
     }
 }
 
@@ -50,7 +50,7 @@ pub struct SecretState<'a> {
 #[derive(Clone, Debug)]
 pub struct PolicyReport {
     pub object: Arc<DynamicObject>,
-    pub verdicts: Vec<Verdict>,
+    pub conditions: Vec<PolicyCondition>,
     selected: u32,
     effective: u32,
 }
@@ -62,17 +62,17 @@ impl PolicyReport {
         let (policy, mut winners) = (index.policy(&name)?, index.winners(&name));
         let selected = winners.values().sum();
         let effective = winners.remove(name.as_str()).unwrap_or_default();
-        let mut verdicts = vec![accepted(policy, index.passwords(), secret), supported(policy)];
+        let mut conditions = vec![accepted_condition(policy, index.passwords(), secret), supported_condition(policy)];
         if policy.advertises_egress && !policy.peers.is_empty() {
-            verdicts.extend(authenticated(policy, index.passwords(), secret));
+            conditions.extend(authenticated_condition(policy, index.passwords(), secret));
         }
         if !winners.is_empty() {
-            let older = named(winners.keys(), ", ");
+            let older = join_truncated(winners.keys(), ", ");
             let message = format!("an older BGPPolicy takes precedence on selected Nodes: {older}");
             let (kind, reason) = (ConditionType::AppliedToAll, ConditionReason::OLDER_POLICY);
-            verdicts.push(Verdict::bad(kind, reason, EventReason::NotFullyApplied, message));
+            conditions.push(PolicyCondition::failing(kind, reason, EventReason::NotFullyApplied, message));
         }
-        Some(PolicyReport { object: object.clone(), verdicts, selected, effective })
+        Some(PolicyReport { object: object.clone(), conditions, selected, effective })
     }
 
     /// Adds the Nodes on which another daemon has a session that the policy asks for.
@@ -81,10 +81,10 @@ impl PolicyReport {
             let message = format!(
                 "another BGP daemon peers with the same router on {}, so the speaker does not connect there: advertise \
                  through that daemon with --egress-route-link",
-                named(nodes, ", ")
+                join_truncated(nodes, ", ")
             );
             let (kind, reason) = (ConditionType::SessionsAllowed, ConditionReason::OTHER_DAEMON);
-            self.verdicts.push(Verdict::bad(kind, reason, EventReason::NotFullyApplied, message));
+            self.conditions.push(PolicyCondition::failing(kind, reason, EventReason::NotFullyApplied, message));
         }
         self
     }
@@ -92,7 +92,7 @@ impl PolicyReport {
     /// Builds `status`. An unchanged condition keeps its transition time, so a new leader writes nothing.
     pub fn status(&self, now: &str) -> Value {
         let written = self.object.data["status"]["conditions"].as_array();
-        let condition = |it: &Verdict| {
+        let condition = |it: &PolicyCondition| {
             let (kind, status) = (it.kind.to_string(), if it.holds { "True" } else { "False" });
             let same = written.into_iter().flatten().find(|old| old["type"] == kind && old["status"] == status);
             json!({
@@ -104,42 +104,47 @@ impl PolicyReport {
                 "message": it.message,
             })
         };
-        let conditions: Vec<Value> = self.verdicts.iter().map(condition).collect();
+        let conditions: Vec<Value> = self.conditions.iter().map(condition).collect();
         json!({"selectedNodes": self.selected, "effectiveNodes": self.effective, "conditions": conditions})
     }
 }
 
-fn accepted(policy: &Policy, passwords: Option<&Passwords>, secret: &SecretState<'_>) -> Verdict {
+fn accepted_condition(policy: &Policy, passwords: Option<&Passwords>, secret: &SecretState<'_>) -> PolicyCondition {
     let kind = ConditionType::Accepted;
     if !policy.problems.is_empty() {
-        let message = format!("{}; running agents keep their configuration", named(&policy.problems, "; "));
-        Verdict::bad(kind, ConditionReason::MALFORMED, EventReason::Refused, message)
+        let message = format!("{}; running agents keep their configuration", join_truncated(&policy.problems, "; "));
+        PolicyCondition::failing(kind, ConditionReason::MALFORMED, EventReason::Refused, message)
     } else if !policy.advertises_egress || policy.peers.is_empty() {
         let field = if policy.advertises_egress { "spec.bgpPeers" } else { "spec.advertisements.egress" };
         let message = format!("{field} is not set, so Holdfast advertises nothing from the selected Nodes");
-        Verdict::bad(kind, ConditionReason::NOTHING_ADVERTISED, EventReason::NotFullyApplied, message)
+        PolicyCondition::failing(kind, ConditionReason::NOTHING_ADVERTISED, EventReason::NotFullyApplied, message)
     } else if passwords.is_none() {
         let message = format!("Secret {} cannot be read, so running agents keep their configuration", secret.name);
         // `Authenticated` has the cause, and the Warning.
-        Verdict { kind, holds: false, reason: ConditionReason::SECRET_UNREADABLE, message, event: None }
+        PolicyCondition { kind, holds: false, reason: ConditionReason::SECRET_UNREADABLE, message, event: None }
     } else {
-        Verdict::good(kind, ConditionReason::IN_FORCE, "the spec is in effect".to_owned())
+        PolicyCondition::passing(kind, ConditionReason::IN_FORCE, "the spec is in effect".to_owned())
     }
 }
 
-fn supported(policy: &Policy) -> Verdict {
+fn supported_condition(policy: &Policy) -> PolicyCondition {
     let kind = ConditionType::Supported;
     if policy.unsupported.is_empty() {
-        let message = format!("no unsupported field differs from its default; {LIMITS}");
-        return Verdict::good(kind, ConditionReason::SUPPORTED, message);
+        let message = format!("no unsupported field differs from its default; {SPEAKER_LIMITS}");
+        return PolicyCondition::passing(kind, ConditionReason::SUPPORTED, message);
     }
-    let message = format!("unsupported fields are ignored: {}; {LIMITS}", named(&policy.unsupported, ", "));
-    Verdict::bad(kind, ConditionReason::UNSUPPORTED_FIELDS, EventReason::NotFullyApplied, message)
+    let message =
+        format!("unsupported fields are ignored: {}; {SPEAKER_LIMITS}", join_truncated(&policy.unsupported, ", "));
+    PolicyCondition::failing(kind, ConditionReason::UNSUPPORTED_FIELDS, EventReason::NotFullyApplied, message)
 }
 
-fn authenticated(policy: &Policy, passwords: Option<&Passwords>, secret: &SecretState<'_>) -> Option<Verdict> {
+fn authenticated_condition(
+    policy: &Policy,
+    passwords: Option<&Passwords>,
+    secret: &SecretState<'_>,
+) -> Option<PolicyCondition> {
     let (kind, name) = (ConditionType::Authenticated, secret.name);
-    let bad = |reason, message| Verdict::bad(kind, reason, EventReason::PasswordUnavailable, message);
+    let bad = |reason, message| PolicyCondition::failing(kind, reason, EventReason::PasswordUnavailable, message);
     if let Some(why) = secret.failure {
         let message = format!("cannot read Secret {name}, so sessions keep their passwords: {why}");
         return Some(bad(ConditionReason::SECRET_UNREADABLE, message));
@@ -147,30 +152,34 @@ fn authenticated(policy: &Policy, passwords: Option<&Passwords>, secret: &Secret
     let passwords = passwords?;
     let (mut missing, mut too_long) = (Vec::new(), Vec::new());
     for peer in &policy.peers {
-        match passwords.of(peer) {
-            None => missing.push(key_of(peer)),
-            Some(password) if password.expose().len() > PASSWORD_MAX => too_long.push(key_of(peer)),
+        match passwords.for_peer(peer) {
+            None => missing.push(format_secret_key(peer)),
+            Some(password) if password.expose().len() > PASSWORD_MAX => too_long.push(format_secret_key(peer)),
             Some(_) => {}
         }
     }
     Some(if !too_long.is_empty() {
-        let keys = named(&too_long, ", ");
+        let keys = join_truncated(&too_long, ", ");
         let message = format!("passwords in Secret {name} exceed the limit of {PASSWORD_MAX} bytes: {keys}");
         bad(ConditionReason::MALFORMED, message)
     } else if !passwords.has_secret {
         let message = format!("Secret {name} does not exist, so the sessions have no password");
-        Verdict { event: None, ..bad(ConditionReason::NO_PASSWORD, message) }
+        PolicyCondition { event: None, ..bad(ConditionReason::NO_PASSWORD, message) }
     } else if missing.is_empty() {
-        Verdict::good(kind, ConditionReason::PASSWORDS_SET, format!("Secret {name} has a password for every peer"))
+        PolicyCondition::passing(
+            kind,
+            ConditionReason::PASSWORDS_SET,
+            format!("Secret {name} has a password for every peer"),
+        )
     } else {
-        let keys = named(&missing, ", ");
+        let keys = join_truncated(&missing, ", ");
         bad(ConditionReason::NO_PASSWORD, format!("some peers have no password: Secret {name} lacks the keys {keys}"))
     })
 }
 
-fn named<T: ToString>(items: impl IntoIterator<Item = T>, separator: &str) -> String {
+fn join_truncated<T: ToString>(items: impl IntoIterator<Item = T>, separator: &str) -> String {
     let mut items = items.into_iter();
-    let mut texts: Vec<String> = items.by_ref().take(NAMED_MAX).map(|it| it.to_string()).collect();
+    let mut texts: Vec<String> = items.by_ref().take(LISTED_MAX).map(|it| it.to_string()).collect();
     texts.extend(Some(items.count()).filter(|more| *more > 0).map(|more| format!("and {more} more")));
     texts.join(separator)
 }

@@ -34,7 +34,7 @@ fn policy(name: &str, minute: u8, rack: &str, fields: &Value) -> Arc<DynamicObje
 fn secret(entries: &[(&str, &str)]) -> Passwords {
     let data: Value = entries.iter().map(|(key, password)| (*key, BASE64_STANDARD.encode(password))).collect();
     let object: DynamicObject = serde_json::from_value(json!({"metadata": {}, "data": data})).expect("is an object");
-    Passwords::read(Some(&object))
+    Passwords::from_secret(Some(&object))
 }
 
 fn put_node(index: &mut PolicyIndex, name: &str, rack: &str, annotations: &Value, address: &str) {
@@ -54,7 +54,7 @@ fn two_racks() -> PolicyIndex {
 }
 
 fn put(index: &mut PolicyIndex, policies: &[&Arc<DynamicObject>]) {
-    index.put_policies(policies.iter().map(|it| (Name::from(it.name_any()), Policy::read(it))).collect());
+    index.put_policies(policies.iter().map(|it| (Name::from(it.name_any()), Policy::from_object(it))).collect());
 }
 
 /// Each Node whose configuration has changed, with its policy, router ID and passwords.
@@ -185,7 +185,7 @@ fn an_invalid_policy_is_reported_and_changes_no_node() {
 
 #[test]
 fn ignored_fields_are_named_unless_they_have_their_default() {
-    assert_eq!(Policy::read(&policy("p", 0, "1", &json!({}))).unsupported, [""; 0]);
+    assert_eq!(Policy::from_object(&policy("p", 0, "1", &json!({}))).unsupported, [""; 0]);
     let peer = json!({"address": "10.0.0.1", "asn": 1, "bfd": {"enabled": true}, "gracefulRestartTimeSeconds": 9});
     let advertisements = json!({"egress": {}, "service": {"ipTypes": ["ClusterIP"]}});
     let fields = json!({"listenPort": 1179, "confederation": {}, "advertisements": advertisements, "bgpPeers": [peer]});

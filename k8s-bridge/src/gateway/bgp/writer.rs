@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use holdfast_k8s_client::{answered, pause};
+use holdfast_k8s_client::{pause, with_timeout};
 use holdfast_k8s_objects::FIELD_MANAGER;
 use holdfast_k8s_objects::crds::bgp_policy::{API_VERSION, KIND};
 use holdfast_k8s_status::time_of;
@@ -22,15 +22,15 @@ use crate::events;
 const PERIOD: Duration = Duration::from_secs(1);
 
 /// Writes the latest reports, until their sender is dropped.
-pub async fn write(api: Api<DynamicObject>, mut reports: watch::Receiver<Vec<PolicyReport>>) {
+pub async fn write_reports(api: Api<DynamicObject>, mut reports: watch::Receiver<Vec<PolicyReport>>) {
     let (mut emitted, mut failures) = (BTreeSet::new(), 0_u32);
     loop {
         let latest = reports.borrow_and_update().clone();
         let before = std::mem::take(&mut emitted);
         let mut is_done = true;
         for report in &latest {
-            is_done &= emit(&api, report, &before, &mut emitted).await;
-            is_done &= put_status(&api, report, failures == 0).await;
+            is_done &= emit_warnings(&api, report, &before, &mut emitted).await;
+            is_done &= write_status(&api, report, failures == 0).await;
         }
         sleep(PERIOD).await;
         failures = if is_done { 0 } else { failures.saturating_add(1) };
@@ -46,11 +46,11 @@ pub async fn write(api: Api<DynamicObject>, mut reports: watch::Receiver<Vec<Pol
 type Emitted = BTreeSet<(Option<String>, String)>;
 
 /// Emits the Warnings that are new since the previous pass. Returns whether all were created.
-async fn emit(api: &Api<DynamicObject>, report: &PolicyReport, before: &Emitted, now: &mut Emitted) -> bool {
+async fn emit_warnings(api: &Api<DynamicObject>, report: &PolicyReport, before: &Emitted, now: &mut Emitted) -> bool {
     let mut is_done = true;
-    for verdict in &report.verdicts {
-        let Some(reason) = verdict.event else { continue };
-        let key = (report.object.uid(), verdict.message.clone());
+    for condition in &report.conditions {
+        let Some(reason) = condition.event else { continue };
+        let key = (report.object.uid(), condition.message.clone());
         if !before.contains(&key) {
             let regarding = ObjectReference {
                 api_version: Some(API_VERSION.to_owned()),
@@ -59,13 +59,13 @@ async fn emit(api: &Api<DynamicObject>, report: &PolicyReport, before: &Emitted,
                 uid: report.object.uid(),
                 ..ObjectReference::default()
             };
-            let created = events::create(api.clone().into_client(), regarding, reason, &verdict.message).await;
+            let created = events::create(api.clone().into_client(), regarding, reason, &condition.message).await;
             if let Err(why) = created {
                 debug!(why = why.to_string(), "failed to create an Event; retrying");
                 is_done = false;
                 continue;
             }
-            warn!(policy = report.object.name_any(), %reason, "{}", verdict.message);
+            warn!(policy = report.object.name_any(), %reason, "{}", condition.message);
         }
         now.insert(key);
     }
@@ -73,7 +73,7 @@ async fn emit(api: &Api<DynamicObject>, report: &PolicyReport, before: &Emitted,
 }
 
 /// Returns whether the status is up to date in the API server.
-async fn put_status(api: &Api<DynamicObject>, report: &PolicyReport, logs_failure: bool) -> bool {
+async fn write_status(api: &Api<DynamicObject>, report: &PolicyReport, logs_failure: bool) -> bool {
     let status = report.status(&time_of(Timestamp::now().as_second()));
     if report.object.data["status"] == status {
         return true;
@@ -81,7 +81,7 @@ async fn put_status(api: &Api<DynamicObject>, report: &PolicyReport, logs_failur
     let (name, mut object) = (report.object.name_any(), DynamicObject::clone(&report.object));
     object.data["status"] = status;
     let params = PostParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PostParams::default() };
-    let written = answered(async {
+    let written = with_timeout(async {
         match api.replace_status(&name, &params, &object).await {
             // Antrea's CRD has no status, but may be replaced. After a conflict, the watch brings the newer version.
             Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => Ok(false),

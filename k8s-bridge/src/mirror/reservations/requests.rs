@@ -16,7 +16,7 @@ use kube::{Api, Client};
 use serde_json::{Value, json};
 
 use super::view::View;
-use crate::mirror::requests::{Failure, done};
+use crate::mirror::requests::{Failure, await_response};
 
 const API_VERSION: &str = "holdfast.dev/v1beta1";
 
@@ -26,28 +26,28 @@ pub fn resource() -> ApiResource {
 }
 
 /// The API of Reservations, across all Namespaces.
-pub fn all(client: &Client) -> Api<DynamicObject> {
+pub fn cluster_api(client: &Client) -> Api<DynamicObject> {
     Api::all_with(client.clone(), &resource())
 }
 
-fn api(client: &Client, key: &Key) -> Api<DynamicObject> {
+fn namespaced_api(client: &Client, key: &Key) -> Api<DynamicObject> {
     Api::namespaced_with(client.clone(), &key.namespace, &resource())
 }
 
 /// `metadata.ownerReferences` with this StatefulSet, or without any.
 ///
 /// `blockOwnerDeletion` is not set, because that would need rights on StatefulSets.
-fn owners(key: &Key, owner: Option<&Name>) -> Value {
+fn build_owner_references(key: &Key, owner: Option<&Name>) -> Value {
     let reference = |uid| json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": key.name, "uid": uid});
     owner.map(reference).into_iter().collect()
 }
 
-async fn view(
+async fn await_view(
     key: &Key,
     request: impl Future<Output = Result<DynamicObject, kube::Error>>,
 ) -> Result<Arc<View>, Failure> {
     let answer = async { or_absent::<DynamicObject, _>(request.await, &resource(), &key.name) };
-    Ok(Arc::new(View::of(done(answer).await?).1))
+    Ok(Arc::new(View::from_object(await_response(answer).await?).1))
 }
 
 /// Creates the Reservation of a StatefulSet, without a status.
@@ -55,20 +55,21 @@ pub async fn create(client: &Client, key: &Key, owner: Option<&Name>) -> Result<
     let object = json!({
         "apiVersion": API_VERSION,
         "kind": "Reservation",
-        "metadata": {"name": key.name, "namespace": key.namespace, "ownerReferences": owners(key, owner)},
+        "metadata": {"name": key.name, "namespace": key.namespace, "ownerReferences": build_owner_references(key, owner)},
         "madeBy": crds::MADE_BY,
     });
     let object: DynamicObject = serde_json::from_value(object).expect("it has a type and metadata");
     let params = PostParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PostParams::default() };
-    view(key, api(client, key).create(&params, &object)).await
+    await_view(key, namespaced_api(client, key).create(&params, &object)).await
 }
 
 /// Gives a Reservation this owner, or none, if it still has this version.
 pub async fn set_owner(client: &Client, key: &Key, there: &View, owner: Option<&Name>) -> Result<Arc<View>, Failure> {
-    let metadata = json!({"resourceVersion": there.resource_version, "ownerReferences": owners(key, owner)});
+    let metadata =
+        json!({"resourceVersion": there.resource_version, "ownerReferences": build_owner_references(key, owner)});
     let params = PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() };
     let patch = Patch::Merge(json!({"metadata": metadata}));
-    view(key, api(client, key).patch(&key.name, &params, &patch)).await
+    await_view(key, namespaced_api(client, key).patch(&key.name, &params, &patch)).await
 }
 
 /// Writes the status of a Reservation, if it still has this version.
@@ -80,7 +81,7 @@ pub async fn put_status(client: &Client, key: &Key, there: &View, status: &Value
         "status": status,
     });
     let params = PostParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PostParams::default() };
-    view(key, api(client, key).replace_subresource("status", &key.name, &params, &object)).await
+    await_view(key, namespaced_api(client, key).replace_subresource("status", &key.name, &params, &object)).await
 }
 
 /// Deletes a Reservation, if it still has this version.
@@ -88,7 +89,7 @@ pub async fn delete(client: &Client, key: &Key, there: &View) -> Result<(), Fail
     let version = Some(there.resource_version.to_string());
     let preconditions = Preconditions { resource_version: version, uid: Some(there.uid.to_string()) };
     let params = DeleteParams { preconditions: Some(preconditions), ..DeleteParams::default() };
-    let api = api(client, key);
+    let api = namespaced_api(client, key);
     let answer = async { or_absent::<DynamicObject, _>(api.delete(&key.name, &params).await, &resource(), &key.name) };
-    done(answer).await.map(drop)
+    await_response(answer).await.map(drop)
 }

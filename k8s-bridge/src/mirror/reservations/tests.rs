@@ -57,14 +57,15 @@ impl Fixture {
         let feedback = Arc::new(Feedback::new(Recorder::new(report.clone()).0, report));
         let (objects, queues) = (Arc::new(Objects::new(api.client())), Arc::<WorkQueues>::default());
         let namespace = json!({"metadata": {"name": "db", "uid": "db"}});
-        let (_, namespace) = Namespaces::keep(serde_json::from_value(namespace).expect("is one")).expect("is kept");
+        let (_, namespace) =
+            Namespaces::reduce_for_cache(serde_json::from_value(namespace).expect("is one")).expect("is kept");
         objects.cache.apply(Key::cluster(Kind::Namespace, "db".into()), Arc::new(namespace));
         let term_ledger = TermLedger::new(ledger.clone(), 1, "c");
         let reservations = Reservations::new(term_ledger, objects.clone(), queues.clone(), feedback.clone());
-        let shown = reservations.shown.clone();
-        *shown.all() = Some(Views::new());
+        let shown = reservations.reservation_cache.clone();
+        *shown.lock() = Some(Views::new());
         let mut tasks = JoinSet::new();
-        tasks.spawn(async move { reservations.write().await });
+        tasks.spawn(async move { reservations.run_writer().await });
         let fixture = Fixture { made: api.made(), api, ledger, queues, objects, feedback, shown, tasks };
         fixture.show();
         fixture
@@ -74,13 +75,13 @@ impl Fixture {
     fn show(&self) {
         match self.api.get(PATH) {
             Value::Null => {
-                let known = self.shown.all().as_ref().and_then(|all| all.get(&key()).cloned());
+                let known = self.shown.lock().as_ref().and_then(|all| all.get(&key()).cloned());
                 if let Some(known) = known {
                     self.shown.remove(&key(), &known.uid);
                 }
             }
             object => {
-                let (key, view) = View::of(serde_json::from_value(object).expect("is an object"));
+                let (key, view) = View::from_object(serde_json::from_value(object).expect("is an object"));
                 self.shown.put(key, Arc::new(view));
             }
         }
@@ -111,7 +112,7 @@ impl Fixture {
             // When the key is taken a second time, the first pass over it has ended.
             for _ in 0..2 {
                 self.queues.reservations.add(key());
-                while self.queues.reservations.due() > 0 {
+                while self.queues.reservations.due_count() > 0 {
                     tokio::task::yield_now().await;
                 }
             }
@@ -285,11 +286,11 @@ async fn a_reservation_without_pools_is_deleted_with_its_last_address() {
 #[tokio::test]
 async fn a_stateful_set_that_was_never_accepted_has_a_reservation_with_the_reason() {
     let mut fixture = Fixture::new(Api::new(), InMemory::new());
-    let (_, live) =
-        StatefulSets::keep(serde_json::from_value(stateful_set(1, "never")).expect("is one")).expect("is kept");
+    let (_, live) = StatefulSets::reduce_for_cache(serde_json::from_value(stateful_set(1, "never")).expect("is one"))
+        .expect("is kept");
     fixture.objects.cache.apply(key(), Arc::new(live));
     let refusal = Refusal { reason: ConditionReason::MALFORMED, message: "no".into(), generation: Some(7) };
-    fixture.feedback.refuse(&key(), refusal, jiff::Timestamp::now());
+    fixture.feedback.set_refusal(&key(), refusal, jiff::Timestamp::now());
     fixture.queues.reservations.add(key());
     fixture.requests(2, 2).await;
     fixture.settled().await;
@@ -302,7 +303,7 @@ async fn a_stateful_set_that_was_never_accepted_has_a_reservation_with_the_reaso
     assert_eq!((&status["phase"], &accepted["observedGeneration"]), (&json!("Pending"), &json!(1)));
     assert_eq!(accepted["message"], "no");
     // The refusal is over, and the StatefulSet asks for nothing.
-    fixture.feedback.accept(&key());
+    fixture.feedback.clear_refusal(&key());
     fixture.queues.reservations.add(key());
     assert_eq!(fixture.requests(3, 1).await, ["DELETE reservations/pg 200"]);
 }

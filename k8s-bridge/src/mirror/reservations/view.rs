@@ -22,7 +22,7 @@ pub struct View {
 
 impl View {
     /// Reduces an object to its cached form, keyed by its StatefulSet.
-    pub fn of(mut object: DynamicObject) -> (Key, View) {
+    pub fn from_object(mut object: DynamicObject) -> (Key, View) {
         let text = |text: Option<String>| Name::from(text.unwrap_or_default());
         let key = Key {
             kind: Kind::StatefulSet,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use holdfast_k8s_objects::Kind;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_status::{Refusal, ReservationStatus, Times, cut_message, refuse, reservation_status, time_of};
-use holdfast_k8s_translate::{Surroundings, served_networks};
+use holdfast_k8s_translate::{ObjectLookup, served_networks};
 use holdfast_statemachine::command::{ObjectId, Retention, StatefulSetId};
 use holdfast_statemachine::row::ReservationRow;
 use holdfast_statemachine::{Ledger as Rows, Millis, Mode, Name, PoolId, Revision, Source};
@@ -13,7 +13,7 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use crate::events::feedback::Feedback;
-use crate::events::unlisted::Known;
+use crate::events::unlisted::ListingState;
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::watch::Objects;
@@ -27,27 +27,27 @@ pub enum Owner {
     Nobody,
     /// The current owner. The StatefulSet is gone and nothing is retained, so the garbage collector may delete the
     /// Reservation, and it is not created again.
-    AsItIs,
+    Unchanged,
 }
 
 /// The desired Reservation, before it is completed from the live object.
 #[derive(Debug)]
-pub struct Wanted {
+pub struct DesiredReservation {
     pub owner: Owner,
     pub status: Value,
 }
 
 /// It is not known yet whether the pool's status lists the StatefulSet's addresses for Antrea's agents.
 #[derive(Debug)]
-pub struct NotKnown;
+pub struct ListingUnknown;
 
 /// The Reservation that a StatefulSet should have. `None` if it should have none.
-pub fn wanted<L: Ledger>(
+pub fn build_desired_reservation<L: Ledger>(
     ledger: &TermLedger<L>,
     feedback: &Feedback,
     objects: &Objects,
     key: &Key,
-) -> Result<Option<Wanted>, NotKnown> {
+) -> Result<Option<DesiredReservation>, ListingUnknown> {
     let Some(ObjectId::Reservation(id)) = key.object() else { return Ok(None) };
     let (cache, refusal) = (&objects.cache, feedback.refusal(key));
     // A StatefulSet that was never accepted has a Reservation all the same, which says why.
@@ -57,11 +57,13 @@ pub fn wanted<L: Ledger>(
     let ids = ledger.read(|rows| rows.reservations_of(&id));
     let since: Vec<Option<Millis>> = ids.iter().map(|id| waiting_since(ledger, id)).collect();
     let found = ledger.read(|rows| {
-        let shown = |of: &StatefulSetId| rows.tables().reservations().get(of).filter(|row| is_shown(rows, of, row));
+        let shown = |of: &StatefulSetId| {
+            rows.tables().reservations().get(of).filter(|row| needs_reservation_object(rows, of, row))
+        };
         let all: Vec<_> = ids.iter().zip(&since).filter_map(|(of, since)| Some((of, shown(of)?, *since))).collect();
         let row = all.iter().map(|(_, row, _)| *row).min_by_key(|row| row.spec.is_none());
-        let owner = match (row.map_or(Owner::AsItIs, |row| owner(rows, row)), refused) {
-            (Owner::AsItIs, Some(uid)) => Owner::StatefulSet(uid),
+        let owner = match (row.map_or(Owner::Unchanged, |row| choose_owner(rows, row)), refused) {
+            (Owner::Unchanged, Some(uid)) => Owner::StatefulSet(uid),
             (owner, _) => row.map(|_| owner)?,
         };
         let status = |of, row, waiting_since| {
@@ -69,7 +71,12 @@ pub fn wanted<L: Ledger>(
         };
         let joined =
             all.iter().map(|(of, row, since)| status(*of, Some(*row), *since)).reduce(ReservationStatus::joined);
-        Some((owner, joined.unwrap_or_else(|| status(&id, None, None)), row.is_some(), granted(rows, &id)))
+        Some((
+            owner,
+            joined.unwrap_or_else(|| status(&id, None, None)),
+            row.is_some(),
+            newest_grant_revisions(rows, &id),
+        ))
     });
     let Some((owner, mut status, is_known, granted)) = found else { return Ok(None) };
     if let Some(set) = cache.object(key) {
@@ -80,10 +87,10 @@ pub fn wanted<L: Ledger>(
     for (pool, granted_at) in granted {
         // The list of a deleted pool is of no use to anyone.
         if cache.uid(&Key::pool(&pool)).is_some() {
-            match feedback.unlisted.of(&pool.name, &id, granted_at) {
-                Known::Listed => {}
-                Known::Lacks(why) => status.not_listed(&why, times.now),
-                Known::NotYet => return Err(NotKnown),
+            match feedback.unlisted.listing_state(&pool.name, &id, granted_at) {
+                ListingState::Listed => {}
+                ListingState::Missing(why) => status.not_listed(&why, times.now),
+                ListingState::NotCompared => return Err(ListingUnknown),
             }
         }
     }
@@ -96,14 +103,14 @@ pub fn wanted<L: Ledger>(
         let refusal = Refusal { message, generation: None, ..refusal };
         refuse(&mut status, Kind::StatefulSet, &refusal, &time_of(now.as_second()));
     }
-    Ok(Some(Wanted { owner, status }))
+    Ok(Some(DesiredReservation { owner, status }))
 }
 
 /// In mode `antrea`, the pools of which the ordinals of a StatefulSet have addresses, each with the revision at which
 /// the newest of these was granted.
-fn granted(rows: &Rows, id: &StatefulSetId) -> BTreeMap<PoolId, Revision> {
+fn newest_grant_revisions(rows: &Rows, id: &StatefulSetId) -> BTreeMap<PoolId, Revision> {
     let mut granted = BTreeMap::new();
-    if is_beside_antrea(rows) {
+    if is_antrea_mode(rows) {
         let current = rows.holdings(id).into_iter().filter(|holding| !holding.former);
         for (grant, holding) in current.filter_map(|it| Some((rows.tables().grants().get(&it.address)?, it))) {
             let newest: &mut Revision = granted.entry(holding.pool).or_default();
@@ -113,12 +120,12 @@ fn granted(rows: &Rows, id: &StatefulSetId) -> BTreeMap<PoolId, Revision> {
     granted
 }
 
-fn is_beside_antrea(rows: &Rows) -> bool {
+fn is_antrea_mode(rows: &Rows) -> bool {
     rows.tables().adoption().is_some_and(|adoption| adoption.mode == Mode::Antrea)
 }
 
 /// The ledger keeps the row of a StatefulSet that no longer names pools, so a row alone is not enough.
-fn is_shown(rows: &Rows, id: &StatefulSetId, row: &ReservationRow) -> bool {
+fn needs_reservation_object(rows: &Rows, id: &StatefulSetId, row: &ReservationRow) -> bool {
     let names_pools = row.spec.as_ref().is_some_and(|spec| !spec.pools.is_empty());
     row.source == Source::Kubernetes && (names_pools || !rows.holdings_from(id, 0, 1).is_empty())
 }
@@ -129,12 +136,12 @@ fn waiting_since<L: Ledger>(ledger: &TermLedger<L>, id: &StatefulSetId) -> Optio
     ledger.changes(since.saturating_sub(1), 1).ok()?.first().map(|change| change.at)
 }
 
-fn owner(rows: &Rows, row: &ReservationRow) -> Owner {
+fn choose_owner(rows: &Rows, row: &ReservationRow) -> Owner {
     // R17.7: beside Antrea nothing is kept for a time after the StatefulSet.
-    let is_kept = matches!(row.when_deleted, Retention::After(millis) if millis > 0) && !is_beside_antrea(rows);
+    let is_kept = matches!(row.when_deleted, Retention::After(millis) if millis > 0) && !is_antrea_mode(rows);
     match &row.spec {
         _ if is_kept => Owner::Nobody,
         Some(_) => Owner::StatefulSet(row.uid.clone()),
-        None => Owner::AsItIs,
+        None => Owner::Unchanged,
     }
 }

@@ -20,20 +20,20 @@ use super::view::View;
 use super::writer::Reservations;
 use crate::ledger::Ledger;
 
-const PAGE: u32 = 500;
-const UNDEFINED: &str = "the Reservation CRD is not installed; apply deploy/crds/holdfast.dev";
+const PAGE_SIZE: u32 = 500;
+const CRD_MISSING_MESSAGE: &str = "the Reservation CRD is not installed; apply deploy/crds/holdfast.dev";
 
 impl<L: Ledger> Reservations<L> {
     /// Watches Reservations until the future is dropped.
-    pub(super) async fn follow(&self) {
+    pub(super) async fn run_watch(&self) {
         let absence_check = AbsenceCheck::Discovery(requests::resource());
-        let mut resource = OptionalResource::new(requests::all(&self.objects.client), None, absence_check);
+        let mut resource = OptionalResource::new(requests::cluster_api(&self.objects.client), None, absence_check);
         loop {
             match resource.probe_after_backoff(None).await {
-                Availability::Served => self.follow_while_defined().await,
+                Availability::Served => self.watch_until_crd_deleted().await,
                 Availability::Missing => {
-                    *self.shown.all() = None;
-                    self.not_shown(UNDEFINED);
+                    *self.reservation_cache.lock() = None;
+                    self.report_unavailable(CRD_MISSING_MESSAGE);
                 }
                 Availability::Unknown(error) => self.report_watch_failure(&error.to_string()),
             }
@@ -41,28 +41,28 @@ impl<L: Ledger> Reservations<L> {
     }
 
     /// Follows them until a request gets a 404.
-    async fn follow_while_defined(&self) {
-        let config = Config::default().page_size(PAGE);
-        let events = watcher(requests::all(&self.objects.client), config).backoff(Backoff::default());
+    async fn watch_until_crd_deleted(&self) {
+        let config = Config::default().page_size(PAGE_SIZE);
+        let events = watcher(requests::cluster_api(&self.objects.client), config).backoff(Backoff::default());
         let mut events = pin!(events);
         let mut listed = Views::new();
         while let Some(event) = events.next().await {
             match event {
                 Ok(Event::Init) => listed.clear(),
                 Ok(Event::InitApply(object)) => {
-                    let (key, view) = View::of(object);
+                    let (key, view) = View::from_object(object);
                     listed.insert(key, Arc::new(view));
                 }
-                Ok(Event::InitDone) => self.listed(std::mem::take(&mut listed)),
+                Ok(Event::InitDone) => self.handle_list(std::mem::take(&mut listed)),
                 Ok(Event::Apply(object)) => {
-                    let (key, view) = View::of(object);
-                    self.shown.put(key.clone(), Arc::new(view));
-                    self.queues.show_reservation(key);
+                    let (key, view) = View::from_object(object);
+                    self.reservation_cache.put(key.clone(), Arc::new(view));
+                    self.queues.queue_reservation_write(key);
                 }
                 Ok(Event::Delete(object)) => {
-                    let (key, view) = View::of(object);
-                    self.shown.remove(&key, &view.uid);
-                    self.queues.show_reservation(key);
+                    let (key, view) = View::from_object(object);
+                    self.reservation_cache.remove(&key, &view.uid);
+                    self.queues.queue_reservation_write(key);
                 }
                 Err(error) => match code_and_cause(&error) {
                     // The watcher lists again at once.
@@ -75,19 +75,19 @@ impl<L: Ledger> Reservations<L> {
     }
 
     fn report_watch_failure(&self, why: &str) {
-        if self.shown.all().is_some() {
+        if self.reservation_cache.lock().is_some() {
             self.feedback.report.failed(&format_args!("Reservation: {why}"));
         } else {
-            self.not_shown(why);
+            self.report_unavailable(why);
         }
     }
 
     /// Queues every listed Reservation, and every StatefulSet that should have one.
-    fn listed(&self, listed: Views) {
+    fn handle_list(&self, listed: Views) {
         info!(objects = listed.len(), "listed Reservations");
         self.feedback.report.change(|state| state.reservations_not_shown = None);
         self.queues.reservations.add_all(listed.keys().cloned());
-        *self.shown.all() = Some(listed);
+        *self.reservation_cache.lock() = Some(listed);
         self.queues.reservations.add_all(self.objects.cache.keys(Kind::StatefulSet));
         let recorded: Vec<Key> = self.ledger.read(|rows| {
             let reservations = rows.tables().reservations().iter();
@@ -100,7 +100,7 @@ impl<L: Ledger> Reservations<L> {
     }
 
     /// Reports why Reservations cannot be watched. Each reason is logged once.
-    fn not_shown(&self, why: &str) {
+    fn report_unavailable(&self, why: &str) {
         let before = self.feedback.report.change(|state| state.reservations_not_shown.replace(why.to_owned()));
         if before.as_deref() != Some(why) {
             warn!(why, "cannot watch Reservations; continuing without them");

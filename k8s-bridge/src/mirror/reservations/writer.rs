@@ -11,7 +11,7 @@ use tracing::warn;
 use super::cache::ReservationCache;
 use super::requests;
 use super::view::View;
-use super::wanted::{NotKnown, Owner, Wanted, wanted};
+use super::wanted::{DesiredReservation, ListingUnknown, Owner, build_desired_reservation};
 use crate::events::feedback::Feedback;
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
@@ -28,8 +28,8 @@ pub struct Reservations<L> {
     pub(super) objects: Arc<Objects>,
     pub(super) queues: Arc<WorkQueues>,
     pub(super) feedback: Arc<Feedback>,
-    pub(super) shown: Arc<ReservationCache>,
-    budget: RateLimit,
+    pub(super) reservation_cache: Arc<ReservationCache>,
+    rate_limit: RateLimit,
 }
 
 impl<L: Ledger> Reservations<L> {
@@ -39,22 +39,22 @@ impl<L: Ledger> Reservations<L> {
         queues: Arc<WorkQueues>,
         feedback: Arc<Feedback>,
     ) -> Reservations<L> {
-        let (shown, budget) = (Arc::default(), RateLimit::new(RATE, RATE));
-        Reservations { ledger, objects, queues, feedback, shown, budget }
+        let (reservation_cache, rate_limit) = (Arc::default(), RateLimit::new(RATE, RATE));
+        Reservations { ledger, objects, queues, feedback, reservation_cache, rate_limit }
     }
 
     /// Writes whatever is due until the future is dropped.
     pub async fn run(self) {
-        tokio::join!(self.follow(), self.write());
+        tokio::join!(self.run_watch(), self.run_writer());
     }
 
     /// There is one request at a time, so that these writes never hold up others for long.
-    pub(super) async fn write(&self) {
+    pub(super) async fn run_writer(&self) {
         loop {
-            for key in self.queues.reservations.take().await {
-                match self.pass(&key).await {
-                    Ok(()) => self.queues.reservations.succeeded(&key),
-                    Err(failure) => self.failed(key, failure),
+            for key in self.queues.reservations.take_due().await {
+                match self.reconcile_reservation(&key).await {
+                    Ok(()) => self.queues.reservations.reset_backoff(&key),
+                    Err(failure) => self.handle_failure(key, failure),
                 }
                 // Most passes never block, and a new leader checks all Reservations.
                 yield_now().await;
@@ -62,8 +62,8 @@ impl<L: Ledger> Reservations<L> {
         }
     }
 
-    fn failed(&self, key: Key, failure: Failure) {
-        if let Failure::Again(after, why) | Failure::Refused(after, why) = failure {
+    fn handle_failure(&self, key: Key, failure: Failure) {
+        if let Failure::Unavailable(after, why) | Failure::Refused(after, why) = failure {
             warn!(reservation = %key, why, "failed to write a Reservation; retrying with backoff");
             self.feedback.report.failed(&format_args!("Reservation of {key}: {why}"));
             if let Some(after) = after {
@@ -74,9 +74,9 @@ impl<L: Ledger> Reservations<L> {
         self.queues.reservations.retry(key);
     }
 
-    async fn pass(&self, key: &Key) -> Result<(), Failure> {
+    async fn reconcile_reservation(&self, key: &Key) -> Result<(), Failure> {
         // The current state is unknown until the initial list is complete. Then all Reservations are queued.
-        let there = match &*self.shown.all() {
+        let there = match &*self.reservation_cache.lock() {
             Some(views) => views.get(key).cloned(),
             None => return Ok(()),
         };
@@ -88,29 +88,34 @@ impl<L: Ledger> Reservations<L> {
             // Another replica leads already.
             return Ok(());
         }
-        let wanted = wanted(&self.ledger, &self.feedback, &self.objects, key);
+        let wanted = build_desired_reservation(&self.ledger, &self.feedback, &self.objects, key);
         // The next check of the pool's list has more information.
-        let wanted = wanted.map_err(|NotKnown| Failure::Outdated)?;
+        let wanted = wanted.map_err(|ListingUnknown| Failure::Conflict)?;
         match (wanted, there) {
             (None, None) => Ok(()),
             (None, Some(there)) => {
-                self.take_turn().await;
+                self.wait_for_rate_limit().await;
                 requests::delete(&self.objects.client, key, &there).await?;
-                self.shown.remove(key, &there.uid);
+                self.reservation_cache.remove(key, &there.uid);
                 Ok(())
             }
-            (Some(wanted), there) => self.show(key, wanted, there).await,
+            (Some(wanted), there) => self.create_or_update(key, wanted, there).await,
         }
     }
 
     /// Creates or updates a Reservation.
-    async fn show(&self, key: &Key, wanted: Wanted, there: Option<Arc<View>>) -> Result<(), Failure> {
-        let Wanted { owner, mut status } = wanted;
+    async fn create_or_update(
+        &self,
+        key: &Key,
+        wanted: DesiredReservation,
+        there: Option<Arc<View>>,
+    ) -> Result<(), Failure> {
+        let DesiredReservation { owner, mut status } = wanted;
         let client = &self.objects.client;
         let owner = match &owner {
             Owner::StatefulSet(uid) => Some(Some(uid)),
             Owner::Nobody => Some(None),
-            Owner::AsItIs => None,
+            Owner::Unchanged => None,
         };
         let there = match (there, owner) {
             (None, None) => return Ok(()),
@@ -118,31 +123,31 @@ impl<L: Ledger> Reservations<L> {
                 let namespace = self.objects.cache.namespace(&key.namespace);
                 if namespace.is_none_or(|namespace| namespace.metadata.deletion_timestamp.is_some()) {
                     // The Namespace is terminating, or is not cached yet.
-                    return Err(Failure::Outdated);
+                    return Err(Failure::Conflict);
                 }
-                self.take_turn().await;
-                self.answered(key, requests::create(client, key, owner).await?)
+                self.wait_for_rate_limit().await;
+                self.cache_response(key, requests::create(client, key, owner).await?)
             }
             (Some(there), Some(owner)) if !there.owners.iter().eq(owner) => {
-                self.take_turn().await;
-                self.answered(key, requests::set_owner(client, key, &there, owner).await?)
+                self.wait_for_rate_limit().await;
+                self.cache_response(key, requests::set_owner(client, key, &there, owner).await?)
             }
             (Some(there), _) => there,
         };
         complete(&mut status, &there.status, Observed::Generation(there.generation));
         if !shows_reservation(&there.status, &status) {
-            self.take_turn().await;
-            self.answered(key, requests::put_status(client, key, &there, &status).await?);
+            self.wait_for_rate_limit().await;
+            self.cache_response(key, requests::put_status(client, key, &there, &status).await?);
         }
         Ok(())
     }
 
-    fn answered(&self, key: &Key, view: Arc<View>) -> Arc<View> {
-        self.shown.put(key.clone(), view.clone());
+    fn cache_response(&self, key: &Key, view: Arc<View>) -> Arc<View> {
+        self.reservation_cache.put(key.clone(), view.clone());
         view
     }
 
-    async fn take_turn(&self) {
-        sleep_until(self.budget.take(Instant::now())).await;
+    async fn wait_for_rate_limit(&self) {
+        sleep_until(self.rate_limit.reserve(Instant::now())).await;
     }
 }

@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 use crate::diagnostics::report::{Report, State};
 use crate::events::feedback::Feedback;
 use crate::events::{self, Recorder};
-use crate::gateway::{Findings, GatewayView};
+use crate::gateway::{GatewayStatus, GatewayView};
 use crate::in_memory::InMemory;
 use crate::ledger::term_ledger::TermLedger;
 use crate::mirror::{Context, Feed, Standalone, Writers};
@@ -66,16 +66,16 @@ impl Fixture {
     }
 
     /// Ends what runs, and starts the mirror of this term in a Raft cluster whose agents realise Egresses.
-    pub fn start_with_gateway(&mut self, term: u64) -> Arc<Findings> {
+    pub fn start_with_gateway(&mut self, term: u64) -> Arc<GatewayStatus> {
         self.tasks.abort_all();
         self.term_ledger = TermLedger::new(self.ledger.clone(), term, CLUSTER);
-        let findings = Arc::new(Findings::new(self.objects.clone(), self.queues.clone()));
-        self.tasks.spawn(findings.clone().follow(self.gateway.clone(), term));
+        let findings = Arc::new(GatewayStatus::new(self.objects.clone(), self.queues.clone()));
+        self.tasks.spawn(findings.clone().watch_gateway(self.gateway.clone(), term));
         self.start_mirror(Some(&findings));
         findings
     }
 
-    fn start_mirror(&mut self, findings: Option<&Arc<Findings>>) {
+    fn start_mirror(&mut self, findings: Option<&Arc<GatewayStatus>>) {
         let (objects, queues, feedback) = (&self.objects, &self.queues, &self.feedback);
         let ledger = self.term_ledger.clone();
         let feed = Feed::new(ledger.clone(), objects.clone(), queues.clone(), feedback.clone());
@@ -114,9 +114,9 @@ impl Fixture {
         let object = self.api.get(path);
         let key = key(path);
         let (_, live) = match key.kind {
-            Kind::IpPool => IpPools::keep(object),
-            Kind::ExternalIpPool => ExternalIpPools::keep(object),
-            _ => Egresses::keep(object),
+            Kind::IpPool => IpPools::reduce_for_cache(object),
+            Kind::ExternalIpPool => ExternalIpPools::reduce_for_cache(object),
+            _ => Egresses::reduce_for_cache(object),
         }
         .expect("is an object");
         self.objects.cache.apply(key.clone(), Arc::new(live));
@@ -147,7 +147,7 @@ impl Fixture {
 
     /// Waits until nothing needs a write.
     pub async fn rest(&self) -> State {
-        self.report(|state| state.unwritten == 0 && self.queues.mirror.due() == 0).await
+        self.report(|state| state.unwritten == 0 && self.queues.mirror.due_count() == 0).await
     }
 }
 

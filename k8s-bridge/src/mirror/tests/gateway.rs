@@ -128,9 +128,9 @@ async fn the_number_of_pods_outlasts_a_change_of_the_leader() {
     let findings = fixture.start_with_gateway(1);
     publish(&fixture, 1, on("n"));
     assert_eq!(at_rest(&fixture).await["status"].get("selectedPods"), None);
-    findings.put_selected(BTreeMap::new());
+    findings.update_pod_counts(BTreeMap::new());
     assert_eq!(at_rest(&fixture).await["status"]["selectedPods"], 0);
-    findings.put_selected([("web".into(), 3)].into());
+    findings.update_pod_counts([("web".into(), 3)].into());
     assert_eq!(at_rest(&fixture).await["status"]["selectedPods"], 3);
     fixture.start_with_gateway(2);
     fixture.show(WEB);
@@ -144,7 +144,7 @@ async fn a_number_of_pods_that_an_older_crd_prunes_is_written_once() {
     let mut fixture = placed();
     fixture.api.prune(Some("selectedPods"));
     let findings = fixture.start_with_gateway(1);
-    findings.put_selected([("web".into(), 3)].into());
+    findings.update_pod_counts([("web".into(), 3)].into());
     publish(&fixture, 1, on("n"));
     let before = at_rest(&fixture).await;
     assert_eq!((&before["status"]["egressNode"], before["status"].get("selectedPods")), (&json!("n"), None));
@@ -152,7 +152,7 @@ async fn a_number_of_pods_that_an_older_crd_prunes_is_written_once() {
     assert_eq!(at_rest(&fixture).await, before);
     assert_eq!(fixture.rest().await.repairs, 0);
     fixture.api.prune(None);
-    findings.put_selected([("web".into(), 4)].into());
+    findings.update_pod_counts([("web".into(), 4)].into());
     assert_eq!(at_rest(&fixture).await["status"]["selectedPods"], 4);
 }
 

@@ -184,7 +184,7 @@ async fn edits_by_hand_are_repaired_and_the_fifth_in_a_minute_is_a_write_conflic
         there["status"]["usage"]["used"] = 8.into();
         sign(there, "kubectl-edit", "status");
     });
-    fixture.report(|state| state.unwritten == 1 && fixture.queues.mirror.due() == 0).await;
+    fixture.report(|state| state.unwritten == 1 && fixture.queues.mirror.due_count() == 0).await;
     assert_eq!(writes(&fixture.requests(|_| true).await).len(), before);
 }
 
@@ -207,7 +207,7 @@ async fn a_refusal_is_shown_until_it_is_over() {
     let mut fixture = quiescent().await;
     let key = Key::cluster(Kind::ExternalIpPool, "p".into());
     let refusal = Refusal { reason: ConditionReason::MALFORMED, message: "no".into(), generation: Some(2) };
-    fixture.feedback.refuse(&key, refusal, jiff::Timestamp::UNIX_EPOCH);
+    fixture.feedback.set_refusal(&key, refusal, jiff::Timestamp::UNIX_EPOCH);
     fixture.queues.mirror.add(key.clone());
     fixture.requests(|made| writes(made).len() == 4).await;
     let ready = |fixture: &Fixture| fixture.api.get("externalippools/p")["status"]["conditions"][1].clone();
@@ -220,7 +220,7 @@ async fn a_refusal_is_shown_until_it_is_over() {
         (&shown["message"], &shown["observedGeneration"]),
         (&json!("no; the last accepted spec stays in effect"), &json!(2))
     );
-    fixture.feedback.accept(&key);
+    fixture.feedback.clear_refusal(&key);
     fixture.queues.mirror.add(key);
     let made = fixture.requests(|made| writes(made).len() == 5).await;
     assert_eq!(ready(&fixture)["status"], "True");

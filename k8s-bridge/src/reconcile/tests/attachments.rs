@@ -16,10 +16,10 @@ use holdfast_statemachine::command::{Fence, RaiseRules};
 use serde_json::{Value, json};
 use tokio::time::{advance, timeout};
 
-use super::{Fixture, keep, on_node, set};
+use super::{Fixture, on_node, set, to_cached};
 use crate::ledger::Ledger;
 use crate::mirror::Feed;
-use crate::reconcile::absence::SHOWN_AGAIN;
+use crate::reconcile::absence::MIRROR_POD_GRACE;
 
 const PATH: &str = "/api/v1/namespaces/db/pods/web";
 
@@ -35,9 +35,9 @@ fn key() -> Key {
 
 /// Runs the pending deletion checks.
 async fn prove(fixture: &Fixture) {
-    let unproven = fixture.reconciler.unproven.of(Lane::Addresses);
-    if unproven.due() > 0 {
-        fixture.reconciler.release_if_gone(unproven.take().await).await.expect("it leads");
+    let unproven = fixture.reconciler.deletion_checks.for_lane(Lane::Addresses);
+    if unproven.due_count() > 0 {
+        fixture.reconciler.release_if_gone(unproven.take_due().await).await.expect("it leads");
     }
 }
 
@@ -46,9 +46,9 @@ async fn follow(fixture: &Fixture) {
     let it = &fixture.reconciler;
     let feed = Feed::new(it.ledger.clone(), it.objects.clone(), it.queues.clone(), it.feedback.clone());
     let running = tokio::spawn(feed.run());
-    let queued = timeout(Duration::from_secs(20), it.queues.reconcile.of(Lane::Addresses).take()).await;
+    let queued = timeout(Duration::from_secs(20), it.queues.reconcile.for_lane(Lane::Addresses).take_due()).await;
     running.abort();
-    it.pass(queued.expect("the feed queues the Pod")).await.expect("it leads");
+    it.reconcile_keys(queued.expect("the feed queues the Pod")).await.expect("it leads");
     prove(fixture).await;
 }
 
@@ -58,7 +58,7 @@ async fn end(fixture: &Fixture, next: Option<&Value>) {
         fixture.api.put(PATH, |it| it.clone_from(next));
         fixture.show::<Pods>(next);
     } else {
-        fixture.reconciler.objects.cache.delete(key(), &keep::<Pods>(&web("first", "Running")).1);
+        fixture.reconciler.objects.cache.delete(key(), &to_cached::<Pods>(&web("first", "Running")).1);
     }
     fixture.reconcile(&key()).await;
     prove(fixture).await;
@@ -115,10 +115,10 @@ async fn a_new_leader_releases_the_addresses_of_pods_that_are_gone_and_waits_for
     fixture.ledger.attach("web", "first", "eth0");
     fixture.ledger.attach("etcd-n", "static:db/etcd-n/hash", "eth0");
     for held in [1, 0] {
-        fixture.reconciler.sweep(Lane::Addresses);
+        fixture.reconciler.queue_deletion_checks(Lane::Addresses);
         prove(&fixture).await;
         assert_eq!(fixture.held(), held);
-        advance(SHOWN_AGAIN).await;
+        advance(MIRROR_POD_GRACE).await;
     }
 }
 
@@ -154,7 +154,7 @@ async fn a_reserved_address_on_a_second_interface_counts_as_used() {
             fixture.ledger.apply(vec![Action::Detach(Detach { id, boot: "boot".into() })]);
         }
         fixture.reconcile(&key).await;
-        let warned = fixture.events.remember.try_recv().ok().map(|(_, event)| event.reason);
+        let warned = fixture.events.repetitions.try_recv().ok().map(|(_, event)| event.reason);
         assert_eq!(warned, (!is_attached).then_some(EventReason::AddressNotUsed));
     }
 }
@@ -188,8 +188,8 @@ async fn a_pod_is_warned_that_keeps_the_address_of_a_node() {
     assert!(fixture.reconciler.feedback.refusal(&node).is_none(), "cluster version 1 takes it without addresses");
     fixture.ledger.apply(vec![Action::RaiseRules(RaiseRules { to: 2 })]);
     fixture.reconcile(&node).await;
-    let (_, event) = fixture.events.remember.try_recv().expect("an Event");
-    assert_eq!((event.about, event.reason), (key(), EventReason::AddressWithheld));
+    let (_, event) = fixture.events.repetitions.try_recv().expect("an Event");
+    assert_eq!((event.regarding, event.reason), (key(), EventReason::AddressWithheld));
     assert!(event.note.contains("10.0.0.10, but it is an address of Node m"), "{}", event.note);
     assert_eq!(fixture.held(), 1);
 }

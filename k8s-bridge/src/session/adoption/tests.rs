@@ -16,7 +16,7 @@ use super::Adoption;
 use crate::diagnostics::report::Report;
 use crate::events::Recorder;
 use crate::events::feedback::Feedback;
-use crate::in_memory::{InMemory, keep};
+use crate::in_memory::{InMemory, to_cached};
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::reconcile::{Readiness, Reconciler, Services};
@@ -28,7 +28,7 @@ type Listed = (Key, Live);
 async fn restored(listed: &[Listed]) -> InMemory {
     let ledger = InMemory::new();
     adopt(&ledger, listed).await.expect("it adopts");
-    ledger.apply(listed.iter().filter_map(|(_, live)| live.asked()).collect());
+    ledger.apply(listed.iter().filter_map(|(_, live)| live.desired_action()).collect());
     ledger.restore();
     ledger
 }
@@ -67,7 +67,7 @@ fn ip(last: u8) -> IpAddr {
 fn pool(name: &str, first: u8, owners: &[(u8, Value)]) -> Listed {
     let entries: Vec<_> = owners.iter().map(|(last, owner)| json!({"ipAddress": ip(*last), "owner": owner})).collect();
     let ranges = json!([{"start": ip(first), "end": ip(first + 9)}]);
-    keep::<IpPools>(&json!({
+    to_cached::<IpPools>(&json!({
         "metadata": {"name": name, "uid": name},
         "spec": {"ipRanges": ranges, "subnetInfo": {"gateway": "10.0.0.1", "prefixLength": 24}},
         "status": {"ipAddresses": entries},
@@ -92,11 +92,11 @@ fn pod(name: &str, last: u8) -> Listed {
         metadata["ownerReferences"] =
             json!([{"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "web", "uid": "web", "controller": true}]);
     }
-    keep::<Pods>(&json!({"metadata": metadata, "spec": {}, "status": {"podIPs": [{"ip": ip(last)}]}}))
+    to_cached::<Pods>(&json!({"metadata": metadata, "spec": {}, "status": {"podIPs": [{"ip": ip(last)}]}}))
 }
 
 fn web() -> Listed {
-    keep::<StatefulSets>(&json!({
+    to_cached::<StatefulSets>(&json!({
         "metadata": {"namespace": "db", "name": "web", "uid": "web"},
         "spec": {"replicas": 1, "template": {"metadata": {"annotations": {POOLS: "p"}}}},
     }))
@@ -157,9 +157,9 @@ async fn an_ordinal_gets_the_address_that_its_pod_runs_with() {
 /// Egresses with the addresses that were chosen for them and their Nodes, after their pool and the Nodes `m` and `n`.
 fn egresses(egresses: &[(&str, u8, &str)]) -> Vec<Listed> {
     let spec = json!({"ipRanges": [{"start": ip(10), "end": ip(19)}], "nodeSelector": {}});
-    let mut listed = vec![keep::<ExternalIpPools>(&json!({"metadata": {"name": "x", "uid": "x"}, "spec": spec}))];
+    let mut listed = vec![to_cached::<ExternalIpPools>(&json!({"metadata": {"name": "x", "uid": "x"}, "spec": spec}))];
     for name in ["m", "n"] {
-        listed.push(keep::<Nodes>(&json!({
+        listed.push(to_cached::<Nodes>(&json!({
             "metadata": {"name": name, "uid": name, "labels": {"kubernetes.io/os": "linux"}},
             "status": {"conditions": [{"type": "Ready", "status": "True"}]},
         })));
@@ -171,7 +171,7 @@ fn egresses(egresses: &[(&str, u8, &str)]) -> Vec<Listed> {
             "status": {"egressIP": ip(*last), "egressNode": node},
         });
         sign(&mut egress, "holdfast", "spec");
-        listed.push(keep::<Egresses>(&egress));
+        listed.push(to_cached::<Egresses>(&egress));
     }
     listed
 }

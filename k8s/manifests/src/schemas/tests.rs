@@ -4,7 +4,7 @@ use super::super::{Strictness, read, read_text};
 use super::*;
 
 /// The problems of an object with these fields, without their location and the object's name.
-fn told(kind: Kind, fields: &str) -> Vec<String> {
+fn violations(kind: Kind, fields: &str) -> Vec<String> {
     let text =
         format!("{{apiVersion: {}, kind: {}, metadata: {{name: a}}, {fields}}}", kind.api_version(), kind.name());
     let Err(problems) = read_text("x.yaml", &text) else { return Vec::new() };
@@ -60,7 +60,7 @@ fn an_unknown_field_is_reported_with_the_closest_match() {
         (Kind::Namespace, "annotations: {}", "Namespace a: annotations is not a field of Namespace"),
     ];
     for (kind, fields, expected) in cases {
-        assert_eq!(told(kind, fields), [expected], "{fields}");
+        assert_eq!(violations(kind, fields), [expected], "{fields}");
     }
 }
 
@@ -112,7 +112,7 @@ fn a_wrong_type_is_reported_once_with_the_allowed_values() {
         ),
     ];
     for (kind, fields, expected) in cases {
-        assert_eq!(told(kind, fields), [expected], "{fields}");
+        assert_eq!(violations(kind, fields), [expected], "{fields}");
     }
 }
 
@@ -137,7 +137,7 @@ fn unused_fields_of_kubernetes_and_antrea_are_accepted() {
         ),
     ];
     for (kind, fields) in cases {
-        assert_eq!(told(kind, fields), Vec::<String>::new(), "{fields}");
+        assert_eq!(violations(kind, fields), Vec::<String>::new(), "{fields}");
     }
     let managed = "{apiVersion: v1, kind: Namespace, metadata: {name: a, managedFields: [{manager: m, fieldsV1: \
                    {'f:metadata': {'f:labels': {}}}}]}}";

@@ -9,7 +9,7 @@ use holdfast_statemachine::{Command, Entry, PoolId, PoolKind};
 
 use super::*;
 
-fn told(action: &Action) -> String {
+fn describe_action(action: &Action) -> String {
     match action {
         Action::PutPool(put) => format!("put {}", put.pool),
         Action::PutNode(put) => format!("put Node {}", put.name),
@@ -51,7 +51,7 @@ fn commands_go_kind_by_kind_and_by_age_within_a_kind() {
     ]
     .concat();
     let plan = plan_of(&text);
-    let commands: Vec<String> = plan.commands.iter().map(|command| told(&command.action)).collect();
+    let commands: Vec<String> = plan.commands.iter().map(|command| describe_action(&command.action)).collect();
     assert_eq!(
         commands,
         [

@@ -18,7 +18,13 @@ pub(super) struct Names {
 }
 
 /// Builds the CRD of a cluster-scoped kind with one version.
-pub(super) fn cluster_scoped(names: &Names, description: &str, spec: Value, status: Value, columns: Value) -> Value {
+pub(super) fn cluster_scoped_crd(
+    names: &Names,
+    description: &str,
+    spec: Value,
+    status: Value,
+    columns: Value,
+) -> Value {
     let parts = Map::from_iter([("spec".to_owned(), spec), ("status".to_owned(), status)]);
     let whole = described(object(&["spec"], parts.into()), description);
     let mut definition = json!({

@@ -3,15 +3,15 @@
 use serde_json::{Value, json};
 
 use super::bounds::{ADDRESS_LENGTH_MAX, EGRESS_ITEMS_MAX};
-use super::definition::{Names, cluster_scoped};
+use super::definition::{Names, cluster_scoped_crd};
 use super::schema::{
-    address, age, array, conditions, described, holdfast, integer, long, object, of_condition, rule, selector, text,
-    wide,
+    address, age_column, array, cel_rule, condition_column, conditions_schema, described, int64, integer,
+    ledger_version_schema, object, selector_schema, text, wide_column,
 };
 use crate::reasons::ConditionType;
 
-fn spec() -> Value {
-    let applied_to = object(&[], json!({"podSelector": selector(), "namespaceSelector": selector()}));
+fn spec_schema() -> Value {
+    let applied_to = object(&[], json!({"podSelector": selector_schema(), "namespaceSelector": selector_schema()}));
     let to_be_chosen_or_address = json!({
         "type": "string",
         "maxLength": ADDRESS_LENGTH_MAX,
@@ -20,8 +20,8 @@ fn spec() -> Value {
     let several = |items: Value| json!({"type": "array", "maxItems": EGRESS_ITEMS_MAX, "items": items});
     let mut bandwidth = object(&["rate", "burst"], json!({"rate": text(), "burst": text()}));
     bandwidth["x-kubernetes-validations"] = json!([
-        rule("isQuantity(self.rate)", "rate must be a quantity, such as 100M"),
-        rule("isQuantity(self.burst)", "burst must be a quantity, such as 200M"),
+        cel_rule("isQuantity(self.rate)", "rate must be a quantity, such as 100M"),
+        cel_rule("isQuantity(self.burst)", "burst must be a quantity, such as 200M"),
     ]);
     let mut spec = object(
         &["appliedTo"],
@@ -55,9 +55,9 @@ fn spec() -> Value {
 pub(super) fn definition() -> Value {
     let placed =
         array(object(&[], json!({"ip": text(), "node": described(text(), "The hosting Node, or empty if none.")})));
-    let mut state = holdfast();
+    let mut state = ledger_version_schema();
     state["properties"]["term"] =
-        described(long(), "Raft term of the leader that recorded the agents' reports in this status.");
+        described(int64(), "Raft term of the leader that recorded the agents' reports in this status.");
     let status = object(
         &[],
         json!({
@@ -65,7 +65,7 @@ pub(super) fn definition() -> Value {
             "egressIP": described(text(), "The first egress IP that is assigned to a Node."),
             "egressIPs": described(placed, "All allocated egress IPs and their Nodes, in spec order."),
             "conditions": described(
-                conditions(),
+                conditions_schema(),
                 "Whether the egress IPs are allocated (IPAllocated) and assigned to Nodes (IPAssigned).",
             ),
             "selectedPods": described(
@@ -81,23 +81,23 @@ pub(super) fn definition() -> Value {
             "name": "EgressIP", "type": "string", "jsonPath": ".status.egressIP",
             "description": "Source IP of the selected Pods' outbound traffic",
         },
-        age(),
+        age_column(),
         {
             "name": "Node", "type": "string", "jsonPath": ".status.egressNode",
             "description": "Node that hosts the egress IP",
         },
-        of_condition("Ready", ConditionType::IPAssigned, "status", "Whether every egress IP is assigned to a Node"),
+        condition_column("Ready", ConditionType::IPAssigned, "status", "Whether every egress IP is assigned to a Node"),
         {
             "name": "Pods", "type": "integer", "jsonPath": ".status.selectedPods",
             "description": "Number of non-terminated Pods that the Egress applies to",
         },
-        wide(json!({
+        wide_column(json!({
             "name": "EgressIPs", "type": "string", "jsonPath": ".spec.egressIPs",
             "description": "All egress IPs, if there are several",
         })),
-        wide(of_condition("Message", ConditionType::IPAssigned, "message", "Nodes that host the egress IPs, or why none does")),
+        wide_column(condition_column("Message", ConditionType::IPAssigned, "message", "Nodes that host the egress IPs, or why none does")),
     ]);
     let names = Names { kind: "Egress", plural: "egresses", singular: "egress", short: Some("eg"), version: "v1beta1" };
     let description = "Egress sets the source IP (SNAT) of traffic that leaves the cluster from the selected Pods.";
-    cluster_scoped(&names, description, spec(), status, columns)
+    cluster_scoped_crd(&names, description, spec_schema(), status, columns)
 }

@@ -32,11 +32,16 @@ pub const NAMES: [&str; 3] = ["egresses.crd.antrea.io", "externalippools.crd.ant
 pub const GROUPS: [&str; 2] = ["crd.antrea.io", "holdfast.dev"];
 /// `madeBy` of every Reservation.
 pub const MADE_BY: &str = "holdfast";
-const HEAD: &str = "# Written by `holdfast crds`.\n";
+const YAML_HEADER: &str = "# Written by `holdfast crds`.\n";
 
 /// The CRDs of the kinds that the ledger records, sorted by group and name.
 pub fn definitions() -> [Value; 4] {
-    let mut definitions = [egress::definition(), pool::external_ip_pool(), pool::ip_pool(), reservation::definition()];
+    let mut definitions = [
+        egress::definition(),
+        pool::external_ip_pool_definition(),
+        pool::ip_pool_definition(),
+        reservation::definition(),
+    ];
     // The text must not depend on how another crate has configured the maps of `serde_json`.
     definitions.iter_mut().for_each(Value::sort_all_objects);
     definitions
@@ -50,10 +55,10 @@ pub fn all_definitions() -> Vec<Value> {
 }
 
 /// The OpenAPI schema (`spec` and `status`) of a kind that is defined here, or null for any other kind.
-pub fn schema(kind: Kind) -> Value {
+pub fn openapi_schema(kind: Kind) -> Value {
     let mut definition = match kind {
-        Kind::IpPool => pool::ip_pool(),
-        Kind::ExternalIpPool => pool::external_ip_pool(),
+        Kind::IpPool => pool::ip_pool_definition(),
+        Kind::ExternalIpPool => pool::external_ip_pool_definition(),
         Kind::Egress => egress::definition(),
         Kind::Namespace | Kind::Node | Kind::Pod | Kind::StatefulSet | Kind::Network => Value::Null,
     };
@@ -62,7 +67,7 @@ pub fn schema(kind: Kind) -> Value {
 
 /// The CRDs of one API group, or of all, as YAML documents that are ready to apply.
 pub fn yaml(group: Option<&str>) -> Result<String, Problem> {
-    let mut text = HEAD.to_owned();
+    let mut text = YAML_HEADER.to_owned();
     for definition in all_definitions().into_iter().filter(|it| group.is_none_or(|group| it["spec"]["group"] == group))
     {
         text.push_str("---\n");

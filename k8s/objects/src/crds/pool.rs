@@ -2,29 +2,32 @@
 
 use serde_json::{Value, json};
 
-use super::definition::{Names, cluster_scoped};
+use super::definition::{Names, cluster_scoped_crd};
 use super::schema::{
-    array, conditions, described, holdfast, integer, object, pool_columns, pool_rules, ranges, selector, subnet_info,
-    text, usage,
+    array, conditions_schema, described, integer, ledger_version_schema, object, pool_columns, pool_rules,
+    ranges_schema, selector_schema, subnet_info_schema, text, usage_schema,
 };
 
-pub(super) fn ip_pool() -> Value {
-    let mut spec = object(&["ipRanges", "subnetInfo"], json!({"ipRanges": ranges(), "subnetInfo": subnet_info(true)}));
+pub(super) fn ip_pool_definition() -> Value {
+    let mut spec = object(
+        &["ipRanges", "subnetInfo"],
+        json!({"ipRanges": ranges_schema(), "subnetInfo": subnet_info_schema(true)}),
+    );
     spec["x-kubernetes-validations"] = pool_rules();
     let status = object(
         &[],
         json!({
             "ipAddresses": described(
-                array(ip_address()),
+                array(ip_address_schema()),
                 "Allocated and reserved addresses, in ascending order. Truncated if the list is too large.",
             ),
-            "usage": usage(),
-            "conditions": described(conditions(), "The Ready and Exhausted conditions."),
-            "holdfast": holdfast(),
+            "usage": usage_schema(),
+            "conditions": described(conditions_schema(), "The Ready and Exhausted conditions."),
+            "holdfast": ledger_version_schema(),
         }),
     );
     let names = Names { kind: "IPPool", plural: "ippools", singular: "ippool", short: Some("ipp"), version: "v1beta1" };
-    cluster_scoped(
+    cluster_scoped_crd(
         &names,
         "IPPool defines IP ranges from which Pod addresses are allocated.",
         spec,
@@ -33,7 +36,7 @@ pub(super) fn ip_pool() -> Value {
     )
 }
 
-fn ip_address() -> Value {
+fn ip_address_schema() -> Value {
     let pod = json!({"name": text(), "namespace": text(), "containerID": text(), "ifName": text()});
     let stateful_set = json!({"name": text(), "namespace": text(), "index": integer()});
     let owner = json!({
@@ -48,22 +51,22 @@ fn ip_address() -> Value {
     object(&[], json!({"ipAddress": text(), "phase": described(text(), phase), "owner": object(&[], owner)}))
 }
 
-pub(super) fn external_ip_pool() -> Value {
+pub(super) fn external_ip_pool_definition() -> Value {
     let node_selector = described(
-        selector(),
+        selector_schema(),
         "Selects the Nodes that may host the pool's egress IPs. An empty selector ({}) matches all Nodes.",
     );
     let mut spec = object(
         &["ipRanges", "nodeSelector"],
-        json!({"ipRanges": ranges(), "subnetInfo": subnet_info(false), "nodeSelector": node_selector}),
+        json!({"ipRanges": ranges_schema(), "subnetInfo": subnet_info_schema(false), "nodeSelector": node_selector}),
     );
     spec["x-kubernetes-validations"] = pool_rules();
     let status = object(
         &[],
         json!({
-            "usage": usage(),
-            "conditions": described(conditions(), "The Ready and Exhausted conditions."),
-            "holdfast": holdfast(),
+            "usage": usage_schema(),
+            "conditions": described(conditions_schema(), "The Ready and Exhausted conditions."),
+            "holdfast": ledger_version_schema(),
         }),
     );
     let names = Names {
@@ -73,7 +76,7 @@ pub(super) fn external_ip_pool() -> Value {
         short: Some("eip"),
         version: "v1beta1",
     };
-    cluster_scoped(
+    cluster_scoped_crd(
         &names,
         "ExternalIPPool defines IP ranges from which egress IPs are allocated.",
         spec,

@@ -5,22 +5,22 @@
 
 use serde_json::{Value, json};
 
-use super::schema::{age, array, conditions, described, integer, long, object, rule, text};
+use super::schema::{age_column, array, cel_rule, conditions_schema, described, int64, integer, object, text};
 
 /// The API server's error message for a Reservation that is created by hand.
-const NOT_DECLARED: &str = "Reservations are read-only: Holdfast creates one for each StatefulSet that uses IPPools; \
+const READ_ONLY_MESSAGE: &str = "Reservations are read-only: Holdfast creates one for each StatefulSet that uses IPPools; \
      annotate the StatefulSet instead";
 
 pub(super) fn definition() -> Value {
     let made_by = json!({"type": "string", "enum": [super::MADE_BY]});
     let properties = json!({
         "madeBy": described(made_by, "Set by Holdfast. A Reservation without this field is rejected."),
-        "status": status(),
+        "status": status_schema(),
     });
     let description = "Reservation shows the addresses reserved for the StatefulSet of the same name, and why any are \
          pending. It is read-only.";
     let mut whole = described(object(&[], properties), description);
-    whole["x-kubernetes-validations"] = json!([rule("has(self.madeBy)", NOT_DECLARED)]);
+    whole["x-kubernetes-validations"] = json!([cel_rule("has(self.madeBy)", READ_ONLY_MESSAGE)]);
     let mut definition = json!({
         "apiVersion": "apiextensions.k8s.io/v1",
         "kind": "CustomResourceDefinition",
@@ -43,17 +43,17 @@ pub(super) fn definition() -> Value {
             }],
         },
     });
-    definition["spec"]["versions"][0]["additionalPrinterColumns"] = columns();
+    definition["spec"]["versions"][0]["additionalPrinterColumns"] = printer_columns();
     definition
 }
 
-fn status() -> Value {
+fn status_schema() -> Value {
     let block = json!({
         "addresses": described(text(), "An address range (first-last) or a single address."),
         "pool": described(text(), "The IPPool that the addresses belong to."),
         "network": described(text(), "The NetworkAttachmentDefinition that the addresses are for, if any."),
         "firstOrdinal": described(
-            long(),
+            int64(),
             "The ordinal of the first address. Consecutive ordinals have consecutive addresses.",
         ),
     });
@@ -67,7 +67,7 @@ fn status() -> Value {
     });
     let holdfast = json!({
         "cluster": described(text(), "ID of the Holdfast Raft cluster."),
-        "revision": described(long(), "The ledger revision that this status reflects."),
+        "revision": described(int64(), "The ledger revision that this status reflects."),
     });
     let phase = "Pending: no address is reserved yet. Partial: some addresses are reserved. Granted: all addresses \
          are reserved. Releasing: no address is needed any more, but some are still held.";
@@ -75,7 +75,7 @@ fn status() -> Value {
         &[],
         json!({
             "phase": described(text(), phase),
-            "replicas": described(long(), "Number of replicas that need addresses."),
+            "replicas": described(int64(), "Number of replicas that need addresses."),
             "addresses": described(text(), "Human-readable summary of the first blocks."),
             "blocks": described(
                 array(object(&[], block)),
@@ -87,13 +87,13 @@ fn status() -> Value {
                 object(&[], retained),
                 "Ordinals that are no longer needed but retain their addresses.",
             ),
-            "conditions": described(conditions(), "The Accepted and Granted conditions."),
+            "conditions": described(conditions_schema(), "The Accepted and Granted conditions."),
             "holdfast": described(object(&[], holdfast), "The ledger version that this status reflects."),
         }),
     )
 }
 
-fn columns() -> Value {
+fn printer_columns() -> Value {
     let granted = |field: &str| format!(".status.conditions[?(@.type==\"Granted\")].{field}");
     json!([
         {
@@ -120,7 +120,7 @@ fn columns() -> Value {
             "name": "Retained-Until", "type": "string", "jsonPath": ".status.retained.until",
             "description": "When the last retained address is released",
         },
-        age(),
+        age_column(),
         {
             "name": "Headroom", "type": "string", "jsonPath": ".status.headroom", "priority": 1,
             "description": "Free addresses set aside for scaling up",

@@ -80,7 +80,7 @@ pub enum EventReason {
 
 /// The priority of an Event when the rate limit is reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Urgency {
+pub enum EventPriority {
     /// An operator must act.
     Act,
     /// Informational.
@@ -115,17 +115,23 @@ impl EventReason {
     /// The priority of its Events when they are first recorded.
     ///
     /// Findings that hold until the object is edited come last, because each new leader detects them again.
-    pub fn urgency(self) -> Urgency {
+    pub fn priority(self) -> EventPriority {
         use EventReason::{
             AddressNotUsed, AddressShared, AddressWithheld, AnnotationIgnored, AnnotationMalformed, BadEntry,
             CapacityClamped, HostBitsSet, UnexpectedName,
         };
         match self {
             AddressNotUsed | AddressShared | AddressWithheld | AnnotationIgnored | AnnotationMalformed | BadEntry
-            | CapacityClamped | HostBitsSet | UnexpectedName => Urgency::Remember,
-            _ if self.is_warning() => Urgency::Act,
-            _ => Urgency::Know,
+            | CapacityClamped | HostBitsSet | UnexpectedName => EventPriority::Remember,
+            _ if self.is_warning() => EventPriority::Act,
+            _ => EventPriority::Know,
         }
+    }
+
+    #[doc(hidden)]
+    #[deprecated = "use `priority`"]
+    pub fn urgency(self) -> EventPriority {
+        self.priority()
     }
 }
 

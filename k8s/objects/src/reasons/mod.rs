@@ -9,4 +9,7 @@ mod event_reason;
 mod tests;
 
 pub use condition::{ConditionReason, ConditionType};
-pub use event_reason::{EventReason, Urgency};
+#[doc(hidden)]
+#[deprecated = "use `EventPriority`"]
+pub use event_reason::EventPriority as Urgency;
+pub use event_reason::{EventPriority, EventReason};

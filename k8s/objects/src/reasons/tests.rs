@@ -65,7 +65,7 @@ fn the_codes_of_the_ledger_are_the_names_of_its_variants() {
     for (file, of, count) in [
         ("waiting.rs", "Waiting::", variants::<Waiting>().len() - 1),
         ("outcome.rs", "Rejection::", variants::<Rejection>().len() - 1),
-        ("barred.rs", "Barred::", variants::<Barred>().len()),
+        ("tenant_denial.rs", "Barred::", variants::<Barred>().len()),
     ] {
         let path = format!("{}/../../statemachine/src/{file}", env!("CARGO_MANIFEST_DIR"));
         let text = std::fs::read_to_string(path).expect("is there");

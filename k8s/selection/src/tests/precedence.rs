@@ -49,7 +49,7 @@ fn length(steering: &Steering, to: IpAddr) -> Option<u8> {
 proptest! {
     #[test]
     fn the_longest_prefix_wins_and_then_the_oldest_egress(all in candidates()) {
-        let precedence = Precedence::of(all.clone().into());
+        let precedence = Precedence::from_candidates(all.clone().into());
         for to in [true, false].into_iter().flat_map(|is_ipv4| (0..16).map(move |bits| address(is_ipv4, bits))) {
             let matching = all.iter().filter_map(|it| Some(((it.is_accepted, length(&it.steering, to)?), &it.egress)));
             let mut matching: Vec<((bool, u8), &Name)> = matching.collect();

@@ -11,9 +11,9 @@ use netlink_packet_netfilter::NetfilterProtoFamily;
 use netlink_packet_netfilter::nftables::InetHookNumber;
 use tracing::warn;
 
-use super::rules::is_hooked;
+use super::rules::match_hooked_links;
 use crate::netlink::ip::Networks;
-use crate::netlink::nft::{Field, Hook, Present, Rule, Table, TableId, Transaction};
+use crate::netlink::nft::{Field, Hook, KernelTable, Rule, Table, TableId, Transaction};
 use crate::netlink::socket::Netlink;
 
 pub const TABLE: TableId = TableId(NetfilterProtoFamily::ARP, "holdfast-fence");
@@ -21,25 +21,25 @@ const NF_ARP_OUT: InetHookNumber = InetHookNumber::Other(1);
 const ARPOP_REPLY: [u8; 2] = [0, 2];
 
 /// Adds the table's changes to a transaction, unless the kernel cannot filter ARP.
-pub fn update(
+pub fn update_table(
     transaction: &mut Transaction,
     netlink: &Netlink,
     fenced: &Networks,
     uplinks: &BTreeMap<u32, &str>,
 ) -> io::Result<()> {
-    let present = Present::read(netlink, TABLE)?;
+    let present = KernelTable::read(netlink, TABLE)?;
     if !present.is_empty() || is_supported(netlink) {
-        transaction.update(&table(fenced, uplinks), &present);
+        transaction.reconcile_table(&build_table(fenced, uplinks), &present);
     }
     Ok(())
 }
 
-fn table(fenced: &Networks, uplinks: &BTreeMap<u32, &str>) -> Table {
+fn build_table(fenced: &Networks, uplinks: &BTreeMap<u32, &str>) -> Table {
     let mut table = Table::new(TABLE);
-    table.networks("fenced", fenced);
-    let reply = Rule::arp().is(Field::Network(6, 2), ARPOP_REPLY).within(Field::Network(14, 4), "fenced");
-    let checked = is_hooked(uplinks).map(Rule::accept);
-    table.chain("replies", Some(Hook::Filter(NF_ARP_OUT, 0)), checked.chain([reply.discard()]));
+    table.add_interval_set("fenced", fenced);
+    let reply = Rule::arp().equals(Field::Network(6, 2), ARPOP_REPLY).in_set(Field::Network(14, 4), "fenced");
+    let checked = match_hooked_links(uplinks).map(Rule::accept);
+    table.add_chain("replies", Some(Hook::Filter(NF_ARP_OUT, 0)), checked.chain([reply.discard()]));
     table
 }
 
@@ -47,7 +47,7 @@ fn is_supported(netlink: &Netlink) -> bool {
     static IS_SUPPORTED: OnceLock<bool> = OnceLock::new();
     *IS_SUPPORTED.get_or_init(|| {
         let mut trial = Transaction::begin();
-        trial.declare(&table(&Networks::default(), &BTreeMap::new()));
+        trial.ensure_table(&build_table(&Networks::default(), &BTreeMap::new()));
         trial.remove_table(TABLE);
         let why = "without CONFIG_NF_TABLES_ARP, a second interface on the LAN is not fenced unless it has an address";
         trial.commit(netlink).inspect_err(|error| warn!(%error, "{why}")).is_ok()

@@ -10,7 +10,7 @@ use crate::netlink::nft;
 use crate::netlink::socket::Netlink;
 
 /// The kernel rounds a timeout up to its next tick.
-const TICK: Duration = Duration::from_millis(20);
+const KERNEL_TICK: Duration = Duration::from_millis(20);
 
 /// One arming of a slot.
 #[derive(Clone, Copy)]
@@ -26,9 +26,9 @@ struct Arming {
 pub trait Slots: Send {
     /// The clock of the kernel's timers.
     fn now(&self) -> Instant;
-    fn command(&mut self, secret: &Secret, command: Command, slot: u32) -> io::Result<()>;
+    fn send_command(&mut self, secret: &Secret, command: Command, slot: u32) -> io::Result<()>;
     /// Returns the remaining time of each armed slot, and the granted slots.
-    fn read(&self) -> io::Result<(BTreeMap<u32, Duration>, Vec<u32>)>;
+    fn read_slots(&self) -> io::Result<(BTreeMap<u32, Duration>, Vec<u32>)>;
 }
 
 struct Nftables {
@@ -41,13 +41,13 @@ impl Slots for Nftables {
         Instant::now()
     }
 
-    fn command(&mut self, secret: &Secret, command: Command, slot: u32) -> io::Result<()> {
-        self.socket.send([0; 6], &command.frame(secret, slot))
+    fn send_command(&mut self, secret: &Secret, command: Command, slot: u32) -> io::Result<()> {
+        self.socket.send([0; 6], &command.to_frame(secret, slot))
     }
 
-    fn read(&self) -> io::Result<(BTreeMap<u32, Duration>, Vec<u32>)> {
-        let armed = nft::look_up(&self.netlink, TABLE, "armed", SLOTS)?;
-        Ok((armed, nft::look_up(&self.netlink, TABLE, "granted", SLOTS)?.into_keys().collect()))
+    fn read_slots(&self) -> io::Result<(BTreeMap<u32, Duration>, Vec<u32>)> {
+        let armed = nft::look_up_elements(&self.netlink, TABLE, "armed", SLOTS)?;
+        Ok((armed, nft::look_up_elements(&self.netlink, TABLE, "granted", SLOTS)?.into_keys().collect()))
     }
 }
 
@@ -63,12 +63,12 @@ pub struct Leases {
 
 impl Leases {
     pub fn open() -> io::Result<Leases> {
-        Leases::of(Box::new(Nftables { socket: FrameSocket::open("lo")?, netlink: Netlink::netfilter()? }))
+        Leases::from_slots(Box::new(Nftables { socket: FrameSocket::open("lo")?, netlink: Netlink::open_netfilter()? }))
     }
 
-    pub fn of(slots: Box<dyn Slots>) -> io::Result<Leases> {
+    pub fn from_slots(slots: Box<dyn Slots>) -> io::Result<Leases> {
         let mut leases = Leases { slots, armings: BTreeMap::new(), last_key: 0, granted: vec![], end: None };
-        leases.read().map(|_| leases)
+        leases.read_timers().map(|_| leases)
     }
 
     /// The approximate expiry of the current lease. Safety never depends on it, only on the kernel's timer.
@@ -88,8 +88,10 @@ impl Leases {
         let slot = SLOTS.filter(|slot| !self.granted.contains(slot)).min_by_key(age).unwrap_or_default();
         let (at, command) = (self.slots.now(), if is_for_restart { Command::ArmForRestart } else { Command::Arm });
         self.armings.remove(&slot);
-        self.slots.command(secret, command, slot)?;
-        if self.read()?.get(&slot).is_none_or(|left| *left > length + TICK) || self.granted.contains(&slot) {
+        self.slots.send_command(secret, command, slot)?;
+        if self.read_timers()?.get(&slot).is_none_or(|left| *left > length + KERNEL_TICK)
+            || self.granted.contains(&slot)
+        {
             return Err(io::Error::other("the kernel has not armed the lease"));
         }
         self.last_key = self.last_key.wrapping_add(1).max(1);
@@ -105,27 +107,27 @@ impl Leases {
         if matches!(self.granted[..], [only] if self.armings.get(&only).is_some_and(is_later)) {
             return Ok(true);
         }
-        self.slots.command(secret, command, slot)?;
-        self.read()?;
+        self.slots.send_command(secret, command, slot)?;
+        self.read_timers()?;
         Ok(self.granted == [slot])
     }
 
     /// Asks the kernel whether a slot has both a grant and a running timer.
     pub fn is_valid(&mut self) -> io::Result<bool> {
-        let armed = self.read()?;
+        let armed = self.read_timers()?;
         Ok(self.granted.iter().any(|slot| armed.contains_key(slot)))
     }
 
     /// Call after the rules were rewritten, which may have removed the timers.
     pub fn forget_armings(&mut self) -> io::Result<()> {
         self.armings.clear();
-        self.read().map(drop)
+        self.read_timers().map(drop)
     }
 
     /// Returns the remaining time of each armed slot.
-    fn read(&mut self) -> io::Result<BTreeMap<u32, Duration>> {
+    fn read_timers(&mut self) -> io::Result<BTreeMap<u32, Duration>> {
         let now = self.slots.now();
-        let (armed, granted) = self.slots.read()?;
+        let (armed, granted) = self.slots.read_slots()?;
         self.granted = granted;
         let end = self.granted.iter().filter_map(|slot| now.checked_add(*armed.get(slot)?)).max();
         self.end = end.or(self.end.map(|end| end.min(now)));

@@ -16,21 +16,23 @@ use std::io;
 use std::time::Instant;
 
 #[cfg(test)]
-pub use self::rules::grants;
-pub use self::rules::{Epochs, Lengths, TABLE, checks, closed, is_hooked, is_of_grants};
-pub use self::writer::{Wanted, Writer, Written};
+pub use self::rules::build_grant_table;
+pub use self::rules::{
+    Epochs, LeaseDurations, TABLE, build_check_table, build_closed_table, is_in_grant_table, match_hooked_links,
+};
+pub use self::writer::{CommittedFence, DesiredFence, Writer};
 
 use self::leases::Leases;
-use self::rules::{Command, INHERITED};
-use crate::netlink::nft::{Present, Value};
+use self::rules::{Command, LEGACY_LEASE_SET};
+use crate::netlink::nft::{KernelTable, Value};
 use crate::netlink::socket::Netlink;
 
 pub struct Fence {
     leases: Leases,
-    wanted: Wanted,
+    wanted: DesiredFence,
     /// The serial of the last transaction that was taken.
     requested: u64,
-    written: Option<Written>,
+    written: Option<CommittedFence>,
     /// The IPs that are in the kernel's set `carried`, or that a pending transaction may add.
     open: Epochs,
 }
@@ -38,29 +40,29 @@ pub struct Fence {
 impl Fence {
     /// Reads the previous agent's fence, and changes nothing.
     pub fn open() -> io::Result<Fence> {
-        let netlink = Netlink::netfilter()?;
-        let present = Present::read(&netlink, TABLE)?;
+        let netlink = Netlink::open_netfilter()?;
+        let present = KernelTable::read(&netlink, TABLE)?;
         let epoch = |value: &Value| match value {
             Value::Comment(text) => text.strip_prefix("epoch ")?.parse().ok(),
             _ => None,
         };
         let open: Epochs =
-            present.addresses("carried").map(|(address, it)| (address, epoch(it).unwrap_or(0))).collect();
-        Ok(Fence::inherit(Leases::open()?, open, present.has_set(INHERITED)))
+            present.set_elements("carried").map(|(address, it)| (address, epoch(it).unwrap_or(0))).collect();
+        Ok(Fence::inherit(Leases::open()?, open, present.has_set(LEGACY_LEASE_SET)))
     }
 
     fn inherit(leases: Leases, open: Epochs, keeps_inherited: bool) -> Fence {
-        let wanted = Wanted { serial: 0, carried: open.clone(), lengths: None, keeps_inherited };
+        let wanted = DesiredFence { serial: 0, carried: open.clone(), lengths: None, keeps_inherited };
         Fence { leases, wanted, requested: 0, written: None, open }
     }
 
-    /// The next transaction, if anything has changed. Its result is for [`Fence::note_written`].
-    pub fn take_transaction(&mut self) -> Option<Wanted> {
+    /// The next transaction, if anything has changed. Its result is for [`Fence::handle_commit`].
+    pub fn take_transaction(&mut self) -> Option<DesiredFence> {
         (std::mem::replace(&mut self.requested, self.wanted.serial) != self.wanted.serial).then(|| self.wanted.clone())
     }
 
     /// The IPs that the fence may let through.
-    pub fn carried(&self) -> &Epochs {
+    pub fn allowed_ips(&self) -> &Epochs {
         &self.open
     }
 
@@ -78,36 +80,36 @@ impl Fence {
         !self.is_inherited() && self.leases.is_valid().unwrap_or(false)
     }
 
-    pub fn lengths(&self) -> Option<Lengths> {
+    pub fn lease_durations(&self) -> Option<LeaseDurations> {
         self.wanted.lengths
     }
 
-    pub fn set_lengths(&mut self, lengths: Lengths) {
+    pub fn set_lease_durations(&mut self, lengths: LeaseDurations) {
         if self.wanted.lengths.replace(lengths) != Some(lengths) {
-            self.write();
+            self.mark_dirty();
         }
     }
 
-    pub fn set_carried(&mut self, carried: Epochs) {
+    pub fn set_allowed_ips(&mut self, carried: Epochs) {
         if self.wanted.carried != carried {
             self.open.extend(&carried);
             self.wanted.carried = carried;
-            self.write();
+            self.mark_dirty();
         }
     }
 
     /// Returns whether the rules are new, so that a lease is needed at once.
-    pub fn note_written(&mut self, written: Written) -> io::Result<bool> {
+    pub fn handle_commit(&mut self, written: CommittedFence) -> io::Result<bool> {
         let is_new = self.written.as_ref().is_none_or(|it| it.secret != written.secret);
         self.written = Some(written);
-        if self.is_written() {
+        if self.is_committed() {
             self.open.clone_from(&self.wanted.carried);
         }
         if is_new { self.leases.forget_armings().map(|()| true) } else { Ok(false) }
     }
 
     /// Whether every change so far is committed.
-    pub fn is_written(&self) -> bool {
+    pub fn is_committed(&self) -> bool {
         self.written.as_ref().is_some_and(|it| it.serial == self.wanted.serial)
     }
 
@@ -117,35 +119,37 @@ impl Fence {
     }
 
     /// Starts the timer of a lease, and returns its key. It is `None` until the kernel has rules for these lengths.
-    pub fn arm(&mut self, is_for_restart: bool) -> io::Result<Option<u32>> {
+    pub fn arm_lease(&mut self, is_for_restart: bool) -> io::Result<Option<u32>> {
         let written = self.written.as_ref().filter(|it| Some(it.lengths) == self.wanted.lengths);
-        let Some(Written { lengths, secret, .. }) = written else { return Ok(None) };
-        self.leases.arm(secret, if is_for_restart { lengths.restart } else { lengths.usual }, is_for_restart).map(Some)
+        let Some(CommittedFence { lengths, secret, .. }) = written else { return Ok(None) };
+        self.leases
+            .arm(secret, if is_for_restart { lengths.restart } else { lengths.regular }, is_for_restart)
+            .map(Some)
     }
 
     /// Activates an armed lease, and revokes all others. Returns whether the kernel has done so.
-    pub fn grant(&mut self, key: u32) -> io::Result<bool> {
-        let is_granted = self.command(Command::Grant, key)?;
+    pub fn grant_lease(&mut self, key: u32) -> io::Result<bool> {
+        let is_granted = self.send_command(Command::Grant, key)?;
         if is_granted && std::mem::take(&mut self.wanted.keeps_inherited) {
-            self.write();
+            self.mark_dirty();
         }
         Ok(is_granted)
     }
 
     /// Like a grant, but without a leader. The kernel refuses it once the lease has expired, because another Node may
     /// have the IPs by then.
-    pub fn extend(&mut self, key: u32) -> io::Result<bool> {
-        self.command(Command::Extend, key)
+    pub fn extend_lease(&mut self, key: u32) -> io::Result<bool> {
+        self.send_command(Command::Extend, key)
     }
 
-    fn command(&mut self, command: Command, key: u32) -> io::Result<bool> {
+    fn send_command(&mut self, command: Command, key: u32) -> io::Result<bool> {
         match &self.written {
             Some(written) if self.may_grant() => self.leases.grant(&written.secret, command, key),
             _ => Ok(false),
         }
     }
 
-    fn write(&mut self) {
+    fn mark_dirty(&mut self) {
         self.wanted.serial += 1;
     }
 }

@@ -23,7 +23,7 @@ pub const TABLE: TableId = TableId(NetfilterProtoFamily::NetDev, "holdfast-fence
 /// One slot is active, one may hold the restart lease, and the others wait for responses for most of a lease.
 pub const SLOTS: Range<u32> = 0..7;
 /// The set of leases of the release that renewed by transactions.
-pub const INHERITED: &str = "leases";
+pub const LEGACY_LEASE_SET: &str = "leases";
 
 /// Addresses with the epochs of their placements.
 pub type Epochs = BTreeMap<IpAddr, u64>;
@@ -32,8 +32,8 @@ pub type Secret = [u8; 16];
 
 /// The durations of the regular lease and of the restart lease.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub struct Lengths {
-    pub usual: Duration,
+pub struct LeaseDurations {
+    pub regular: Duration,
     pub restart: Duration,
 }
 
@@ -50,28 +50,28 @@ pub enum Command {
 }
 
 impl Command {
-    pub fn frame(self, secret: &Secret, slot: u32) -> Vec<u8> {
+    pub fn to_frame(self, secret: &Secret, slot: u32) -> Vec<u8> {
         [&secret[..], &(self as u32).to_be_bytes(), &slot.to_be_bytes()].concat()
     }
 
-    fn rule(self) -> Rule {
-        Rule::any().is(Field::Network(16, 4), (self as u32).to_be_bytes())
+    fn match_rule(self) -> Rule {
+        Rule::any().equals(Field::Network(16, 4), (self as u32).to_be_bytes())
     }
 }
 
 const SLOT: Field = Field::Network(20, 4);
 
 /// Whether a set or chain belongs to [`build_grant_table`], and not to [`build_check_table`].
-pub fn is_of_grants(name: &str) -> bool {
+pub fn is_in_grant_table(name: &str) -> bool {
     let names = ["carried4", "carried6", "armed", "granted", "lease", "slots", "loopback", "commands", "grant"];
-    name == INHERITED || names.contains(&name)
+    name == LEGACY_LEASE_SET || names.contains(&name)
 }
 
 /// The set and the chain that [`build_check_table`] refers to. They are empty, and so let nothing through.
-pub fn closed() -> Table {
+pub fn build_closed_table() -> Table {
     let mut table = Table::new(TABLE);
-    table.set("carried", []);
-    table.chain("lease", None, []);
+    table.add_set("carried", []);
+    table.add_chain("lease", None, []);
     table
 }
 
@@ -82,53 +82,55 @@ pub fn lease_rule() -> Rule {
 
 /// The only rule on the loopback link.
 pub fn command_rule(secret: &Secret) -> Rule {
-    let ours = Rule::any().is(Field::Meta(MetaKey::EtherTypeProtocol), ETHER_TYPE);
-    ours.is(Field::Network(0, 16), *secret).goto("commands")
+    let ours = Rule::any().equals(Field::Meta(MetaKey::EtherTypeProtocol), ETHER_TYPE);
+    ours.equals(Field::Network(0, 16), *secret).goto("commands")
 }
 
 /// The session's part of the fence: the allowed IPs and the lease slots, without the chain `lease`.
-pub fn grants(carried: &Epochs, lengths: Lengths, secret: &Secret) -> Table {
+pub fn build_grant_table(carried: &Epochs, lengths: LeaseDurations, secret: &Secret) -> Table {
     let mut table = Table::new(TABLE);
     // From the epochs, a successor learns which placements it has inherited.
     let carried = carried.iter().map(|(address, epoch)| (*address, Value::Comment(format!("epoch {epoch}"))));
-    table.map("carried", SetKind::Plain, carried);
-    table.numbers("armed");
-    table.numbers("granted");
-    let runs = |rule: Rule, slot| rule.within(Constant(slot), "granted").within(Constant(slot), "armed");
+    table.add_map("carried", SetKind::Plain, carried);
+    table.add_number_set("armed");
+    table.add_number_set("granted");
+    let runs = |rule: Rule, slot| rule.in_set(Constant(slot), "granted").in_set(Constant(slot), "armed");
     // A grant on another CPU can move the lease to a slot that a packet has already passed, so it looks twice.
-    table.chain("slots", None, SLOTS.chain(SLOTS).map(|slot| runs(Rule::any(), slot).accept()));
+    table.add_chain("slots", None, SLOTS.chain(SLOTS).map(|slot| runs(Rule::any(), slot).accept()));
 
     let mut commands = Vec::new();
     for slot in SLOTS {
-        for (command, length) in [(Command::Arm, lengths.usual), (Command::ArmForRestart, lengths.restart)] {
-            let withdrawn = command.rule().is(SLOT, slot.to_be_bytes()).remove(Constant(slot), "granted");
-            commands.push(withdrawn.insert(Constant(slot), "armed", Some(length)));
+        for (command, length) in [(Command::Arm, lengths.regular), (Command::ArmForRestart, lengths.restart)] {
+            let withdrawn =
+                command.match_rule().equals(SLOT, slot.to_be_bytes()).delete_from_set(Constant(slot), "granted");
+            commands.push(withdrawn.add_to_set(Constant(slot), "armed", Some(length)));
         }
-        commands.push(runs(Command::Extend.rule(), slot).goto("grant"));
+        commands.push(runs(Command::Extend.match_rule(), slot).goto("grant"));
     }
-    commands.extend([Command::Grant.rule().goto("grant"), Rule::any().discard()]);
-    table.chain("commands", None, commands);
-    let granted = SLOTS.map(|it| Rule::any().is(SLOT, it.to_be_bytes()).insert(Constant(it), "granted", None));
-    let revoked = SLOTS.map(|it| Rule::any().differs(SLOT, it.to_be_bytes()).remove(Constant(it), "granted"));
-    table.chain("grant", None, granted.chain(revoked).chain([Rule::any().discard()]));
-    table.chain("loopback", Some(Hook::Egress("lo".to_owned())), [command_rule(secret)]);
+    commands.extend([Command::Grant.match_rule().goto("grant"), Rule::any().discard()]);
+    table.add_chain("commands", None, commands);
+    let granted = SLOTS.map(|it| Rule::any().equals(SLOT, it.to_be_bytes()).add_to_set(Constant(it), "granted", None));
+    let revoked =
+        SLOTS.map(|it| Rule::any().not_equals(SLOT, it.to_be_bytes()).delete_from_set(Constant(it), "granted"));
+    table.add_chain("grant", None, granted.chain(revoked).chain([Rule::any().discard()]));
+    table.add_chain("loopback", Some(Hook::Egress("lo".to_owned())), [command_rule(secret)]);
     table
 }
 
 /// For each of these links, a match of the packets that will pass its hook. Some kernels attach a hook to the link and
 /// others to its name, so a link that was recreated or renamed must not match.
-pub fn is_hooked(links: &BTreeMap<u32, &str>) -> impl Iterator<Item = Rule> {
+pub fn match_hooked_links(links: &BTreeMap<u32, &str>) -> impl Iterator<Item = Rule> {
     links.iter().map(|(index, name)| Rule::any().oif(*index).oifname(name))
 }
 
 /// The hooks and the checked addresses, which the data plane writes. `held` has the IPs that this Node may translate to.
-pub fn checks(
+pub fn build_check_table(
     fenced: &Networks,
     held: impl IntoIterator<Item = IpAddr>,
     uplinks: &BTreeMap<u32, &str>,
     ports: &BTreeMap<u32, &str>,
 ) -> Table {
-    let advertisement = Rule::ip(Family::V6).is(Field::Network(6, 1), [58]).is(Field::Network(40, 1), [136]);
+    let advertisement = Rule::ip(Family::V6).equals(Field::Network(6, 1), [58]).equals(Field::Network(40, 1), [136]);
     // A frame claims an IP as its source, as the sender in ARP, or as the target of a neighbour advertisement.
     let claims = [
         (Rule::ip(Family::V4), Field::Source),
@@ -136,31 +138,35 @@ pub fn checks(
         (Rule::arp(), Field::Network(14, 4)),
         (advertisement, Field::Network(48, 16)),
     ];
-    let fenced_claims = claims.into_iter().map(|(rule, field)| (rule.within(field, "fenced"), field));
-    let foreign = fenced_claims.clone().map(|(rule, field)| rule.outside(field, "carried").discard());
+    let fenced_claims = claims.into_iter().map(|(rule, field)| (rule.in_set(field, "fenced"), field));
+    let foreign = fenced_claims.clone().map(|(rule, field)| rule.not_in_set(field, "carried").discard());
     // Except for ARP and ICMPv6, only the source matters, so the first rules decide most frames.
-    let plain = [Rule::ip(Family::V4), Rule::ip(Family::V6).differs(Field::Network(6, 1), [58])];
+    let plain = [Rule::ip(Family::V4), Rule::ip(Family::V6).not_equals(Field::Network(6, 1), [58])];
     let by_source = plain.into_iter().flat_map(|rule| {
         [
-            rule.clone().outside(Field::Source, "fenced").accept(),
-            rule.within(Field::Source, "carried").goto("if-leased"),
+            rule.clone().not_in_set(Field::Source, "fenced").accept(),
+            rule.in_set(Field::Source, "carried").goto("if-leased"),
         ]
     });
     let mut table = Table::new(TABLE);
-    table.networks("fenced", fenced);
-    table.chain("fence", None, by_source.chain(foreign).chain(fenced_claims.map(|(rule, _)| rule.goto("if-leased"))));
-    table.chain("if-leased", None, [Rule::any().jump("lease"), Rule::any().counter().discard()]);
+    table.add_interval_set("fenced", fenced);
+    table.add_chain(
+        "fence",
+        None,
+        by_source.chain(foreign).chain(fenced_claims.map(|(rule, _)| rule.goto("if-leased"))),
+    );
+    table.add_chain("if-leased", None, [Rule::any().jump("lease"), Rule::any().counter().discard()]);
     let hook = |link: &str| Some(Hook::Egress(link.to_owned()));
     for uplink in uplinks.values() {
-        table.chain(&format!("uplink-{uplink}"), hook(uplink), [Rule::any().goto("fence")]);
+        table.add_chain(&format!("uplink-{uplink}"), hook(uplink), [Rule::any().goto("fence")]);
     }
     if !ports.is_empty() {
-        table.set("held", held);
+        table.add_set("held", held);
     }
     // A bridge also forwards the frames of other Nodes' egress IPs.
     for port in ports.values() {
-        let own = Family::BOTH.map(|family| Rule::ip(family).within(Field::Source, "held").goto("fence"));
-        table.chain(&format!("port-{port}"), hook(port), own);
+        let own = Family::BOTH.map(|family| Rule::ip(family).in_set(Field::Source, "held").goto("fence"));
+        table.add_chain(&format!("port-{port}"), hook(port), own);
     }
     table
 }

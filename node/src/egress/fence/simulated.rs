@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 
 use super::Fence;
 use super::leases::{Leases, Slots};
-use super::rules::{Command, Epochs, Lengths, Secret};
-use super::writer::{Wanted, Written};
+use super::rules::{Command, Epochs, LeaseDurations, Secret};
+use super::writer::{CommittedFence, DesiredFence};
 
 /// The kernel of one boot. It outlasts its agents, and clones share it.
 #[derive(Clone, Default)]
@@ -21,7 +21,7 @@ pub struct Kernel(Arc<Mutex<Table>>);
 struct Table {
     /// With `None`, the timers run in real time.
     time: Option<Instant>,
-    rules: Option<(Lengths, Secret)>,
+    rules: Option<(LeaseDurations, Secret)>,
     carried: Epochs,
     /// When each slot's timer expires.
     armed: BTreeMap<u32, Instant>,
@@ -46,16 +46,19 @@ impl Kernel {
     }
 
     pub(in crate::egress) fn open_fence(&self) -> io::Result<Fence> {
-        let leases = Leases::of(Box::new(self.clone()))?;
+        let leases = Leases::from_slots(Box::new(self.clone()))?;
         Ok(Fence::inherit(leases, self.0.lock().carried.clone(), false))
     }
 
-    pub(in crate::egress) fn commit(&self, Wanted { serial, carried, lengths, .. }: Wanted) -> Option<Written> {
+    pub(in crate::egress) fn commit(
+        &self,
+        DesiredFence { serial, carried, lengths, .. }: DesiredFence,
+    ) -> Option<CommittedFence> {
         let (mut table, lengths) = (self.0.lock(), lengths?);
         let (previous, mut secret) = table.rules.unwrap_or((lengths, Secret::default()));
         secret[0] = secret[0].wrapping_add((previous != lengths).into());
         (table.rules, table.carried) = (Some((lengths, secret)), carried);
-        Some(Written { serial, lengths, secret })
+        Some(CommittedFence { serial, lengths, secret })
     }
 }
 
@@ -64,11 +67,11 @@ impl Slots for Kernel {
         self.0.lock().time.unwrap_or_else(Instant::now)
     }
 
-    fn command(&mut self, secret: &Secret, command: Command, slot: u32) -> io::Result<()> {
+    fn send_command(&mut self, secret: &Secret, command: Command, slot: u32) -> io::Result<()> {
         let (is_leased, now, mut table) = (self.lease_left().is_some(), self.now(), self.0.lock());
         let Some((lengths, _)) = table.rules.filter(|(_, known)| known == secret) else { return Ok(()) };
         let length = match command {
-            Command::Arm => lengths.usual,
+            Command::Arm => lengths.regular,
             Command::ArmForRestart => lengths.restart,
             Command::Extend if !is_leased => return Ok(()),
             Command::Grant | Command::Extend => {
@@ -81,7 +84,7 @@ impl Slots for Kernel {
         Ok(())
     }
 
-    fn read(&self) -> io::Result<(BTreeMap<u32, Duration>, Vec<u32>)> {
+    fn read_slots(&self) -> io::Result<(BTreeMap<u32, Duration>, Vec<u32>)> {
         let (now, table) = (self.now(), self.0.lock());
         let armed = table.armed.iter().filter_map(|(slot, end)| Some((*slot, end.checked_duration_since(now)?)));
         Ok((armed.collect(), table.granted.into_iter().collect()))

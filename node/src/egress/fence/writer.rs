@@ -7,42 +7,42 @@ use std::sync::mpsc::Receiver;
 
 use tokio::sync::mpsc::UnboundedSender;
 
-use super::rules::{self, Epochs, INHERITED, Lengths, Secret, TABLE};
+use super::rules::{self, Epochs, LEGACY_LEASE_SET, LeaseDurations, Secret, TABLE};
 use crate::egress::state::State;
-use crate::netlink::nft::{Present, Transaction};
+use crate::netlink::nft::{KernelTable, Transaction};
 use crate::netlink::socket::Netlink;
 
 #[derive(Clone)]
-pub struct Wanted {
+pub struct DesiredFence {
     /// Counts the changes of the other fields.
     pub serial: u64,
     pub carried: Epochs,
     /// Nothing is written until the durations are known.
-    pub lengths: Option<Lengths>,
+    pub lengths: Option<LeaseDurations>,
     /// Whether the lease of an older agent, which renewed by transactions, is still needed.
     pub keeps_inherited: bool,
 }
 
 /// The result of a committed transaction.
-pub struct Written {
+pub struct CommittedFence {
     pub serial: u64,
-    pub lengths: Lengths,
+    pub lengths: LeaseDurations,
     pub secret: Secret,
 }
 
 pub struct Writer {
     pub netlink: Netlink,
     pub state: Arc<State>,
-    pub results: UnboundedSender<io::Result<Written>>,
+    pub results: UnboundedSender<io::Result<CommittedFence>>,
 }
 
 impl Writer {
     /// `None` on the channel requests a repair with the last desired state.
-    pub fn run(self, requests: &Receiver<Option<Wanted>>) {
-        let (mut wanted, mut last) = (None, None::<(u64, Lengths, Secret)>);
+    pub fn run(self, requests: &Receiver<Option<DesiredFence>>) {
+        let (mut wanted, mut last) = (None, None::<(u64, LeaseDurations, Secret)>);
         while let Ok(first) = requests.recv() {
             wanted = [first].into_iter().chain(requests.try_iter()).flatten().last().or(wanted);
-            let Some(wanted @ Wanted { serial, lengths: Some(lengths), .. }) = &wanted else { continue };
+            let Some(wanted @ DesiredFence { serial, lengths: Some(lengths), .. }) = &wanted else { continue };
             let secret = last.filter(|(_, then, _)| then == lengths).map(|(.., secret)| secret);
             let changes = self.netlink.changes();
             let result = self.write(wanted, *lengths, secret);
@@ -50,32 +50,37 @@ impl Writer {
                 && last.replace((*serial, *lengths, secret)).is_some_and(|(then, ..)| then == *serial)
                 && self.netlink.changes() != changes
             {
-                self.state.repaired("fence");
+                self.state.record_repair("fence");
             }
-            if self.results.send(result.map(|secret| Written { serial: *serial, lengths: *lengths, secret })).is_err() {
+            if self
+                .results
+                .send(result.map(|secret| CommittedFence { serial: *serial, lengths: *lengths, secret }))
+                .is_err()
+            {
                 return;
             }
         }
     }
 
-    fn write(&self, wanted: &Wanted, lengths: Lengths, secret: Option<Secret>) -> io::Result<Secret> {
-        let mut present = Present::read(&self.netlink, TABLE)?.only(rules::is_of_grants);
+    fn write(&self, wanted: &DesiredFence, lengths: LeaseDurations, secret: Option<Secret>) -> io::Result<Secret> {
+        let mut present = KernelTable::read(&self.netlink, TABLE)?.filter_by_name(rules::is_in_grant_table);
         // While its rule was missing, a packet capture could see the secret.
         let secret = secret.filter(|it| present.has_rule("loopback", &rules::command_rule(it)));
         let secret = secret.unwrap_or_else(rand::random);
-        let (mut table, lease_rule) = (rules::grants(&wanted.carried, lengths, &secret), rules::lease_rule());
+        let (mut table, lease_rule) =
+            (rules::build_grant_table(&wanted.carried, lengths, &secret), rules::lease_rule());
         let had_rule = present.has_rule("lease", &lease_rule);
-        let inherits = wanted.keeps_inherited && present.has_set(INHERITED);
+        let inherits = wanted.keeps_inherited && present.has_set(LEGACY_LEASE_SET);
         if inherits {
-            present = present.only(|name| name != "lease" && name != INHERITED);
+            present = present.filter_by_name(|name| name != "lease" && name != LEGACY_LEASE_SET);
         } else {
-            table.chain("lease", None, [lease_rule.clone()]);
+            table.add_chain("lease", None, [lease_rule.clone()]);
         }
         let mut transaction = Transaction::begin();
-        transaction.update(&table, &present);
+        transaction.reconcile_table(&table, &present);
         if !had_rule {
             // Removing the rule has revoked these grants.
-            transaction.flush(TABLE, "granted");
+            transaction.flush_set(TABLE, "granted");
             if inherits {
                 transaction.append_rule(TABLE, "lease", &lease_rule);
             }

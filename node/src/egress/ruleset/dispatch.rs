@@ -6,28 +6,37 @@
 use std::net::IpAddr;
 
 use crate::netlink::ip::Family;
-use crate::netlink::nft::{Field, Present, Rule, SetKind, Table, Value};
+use crate::netlink::nft::{Field, KernelTable, Rule, SetKind, Table, Value};
 use crate::netlink::ranges::Ranges;
 
 /// An empty chain. Going there accepts the packet.
-pub const LEFT_ALONE: &str = "left-alone";
+pub const BYPASS_CHAIN: &str = "left-alone";
 
 /// Adds the verdict map `name`, whose keys are Pods. `far` is the field that has the other end's address.
-pub fn dispatch(table: &mut Table, name: &str, far: Field, pods: impl IntoIterator<Item = (IpAddr, Ranges<String>)>) {
+pub fn add_dispatch_map(
+    table: &mut Table,
+    name: &str,
+    far: Field,
+    pods: impl IntoIterator<Item = (IpAddr, Ranges<String>)>,
+) {
     let mut elements = Vec::new();
     for (pod, chains) in pods {
-        let chain = chains.uniform().cloned().unwrap_or_else(|| {
-            let map = table.ranges(name, &chains);
-            table.chain(&map, None, [Rule::ip(chains.family()).vmap(far, &map)]);
+        let chain = chains.uniform_value().cloned().unwrap_or_else(|| {
+            let map = table.add_range_map(name, &chains);
+            table.add_chain(&map, None, [Rule::ip(chains.family()).vmap(far, &map)]);
             map
         });
         elements.push((pod, Value::Goto(chain)));
     }
-    table.map(name, SetKind::ToChain, elements);
+    table.add_map(name, SetKind::ToChain, elements);
 }
 
 /// The destinations to which an Egress applies, for a Pod that the kernel's map sends to this chain.
-pub fn claimed(present: &Present, pod: IpAddr, chain: &str) -> Ranges<bool> {
-    let is_claimed = |value: &Value| !matches!(value, Value::Goto(chain) if chain == LEFT_ALONE);
-    Ranges::new(Family::of(pod), true, present.addresses(chain).map(|(start, value)| (start, is_claimed(value))))
+pub fn read_selected_destinations(present: &KernelTable, pod: IpAddr, chain: &str) -> Ranges<bool> {
+    let is_claimed = |value: &Value| !matches!(value, Value::Goto(chain) if chain == BYPASS_CHAIN);
+    Ranges::new(
+        Family::from_address(pod),
+        true,
+        present.set_elements(chain).map(|(start, value)| (start, is_claimed(value))),
+    )
 }

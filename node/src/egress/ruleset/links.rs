@@ -3,8 +3,8 @@
 use netlink_packet_netfilter::nftables::InetHookNumber::{Forward, PreRouting};
 use netlink_packet_netfilter::nftables::MetaKey;
 
-use super::dispatch::{LEFT_ALONE, dispatch};
-use super::{BRIDGE, Claimed, TUNNEL, both};
+use super::dispatch::{BYPASS_CHAIN, add_dispatch_map};
+use super::{BRIDGE, SelectedTraffic, TUNNEL, for_both_families};
 use crate::egress::fence;
 use crate::egress::plan::{Path, Plan, Verdict};
 use crate::netlink::frames::ETHER_TYPE;
@@ -14,88 +14,96 @@ use crate::netlink::nft::{Hook, Rule, SetKind, Table, Value};
 use crate::netlink::tunnel;
 
 /// Adds a chain that sets a frame's destination MAC address and then applies `rest`. Returns its name.
-fn send_to(table: &mut Table, mac: Mac, rest: fn(Rule) -> Rule) -> String {
+fn add_set_mac_chain(table: &mut Table, mac: Mac, rest: fn(Rule) -> Rule) -> String {
     let name = format!("to-{:012x}", mac.into_iter().fold(0u64, |sum, byte| (sum << 8) | u64::from(byte)));
-    table.chain(&name, None, [rest(Rule::any().send_to(mac))]);
+    table.add_chain(&name, None, [rest(Rule::any().set_ether_daddr(mac))]);
     name
 }
 
 impl Plan<'_> {
     /// The table that addresses each frame in the tunnel to its Node.
-    pub fn tunnel(&self) -> Table {
+    pub fn build_tunnel_table(&self) -> Table {
         let mut table = Table::new(TUNNEL);
-        table.chain("nowhere", None, [Rule::any().discard()]);
+        table.add_chain("nowhere", None, [Rule::any().discard()]);
         let mut chain = |path: &Path| match path.verdict {
-            Verdict::Tunnel => send_to(&mut table, tunnel::mac(path.egress_node), Rule::accept),
+            Verdict::Tunnel => add_set_mac_chain(&mut table, tunnel::mac_for_node(path.egress_node), Rule::accept),
             _ => "nowhere".to_owned(),
         };
         let tunnelled = self.local_pods().filter(|(_, pod)| pod.egress_nodes().next().is_some());
         let tunnelled: Vec<_> = tunnelled.map(|(address, pod)| (address, pod.paths.map(&mut chain))).collect();
-        dispatch(&mut table, "tunnelled", Destination, tunnelled);
-        let homeward = self.guests().map(|(address, pod)| (address, Value::Data(tunnel::mac(&pod.route.node).into())));
-        table.map("homeward", SetKind::ToMac, homeward);
+        add_dispatch_map(&mut table, "tunnelled", Destination, tunnelled);
+        let homeward = self
+            .remote_pods()
+            .map(|(address, pod)| (address, Value::Data(tunnel::mac_for_node(&pod.route.node).into())));
+        table.add_map("homeward", SetKind::ToMac, homeward);
         // The outer packet inherits the mark, and would be routed as the inner one was.
         let mut rules = vec![Rule::any().set_mark(u32::MAX, 0)];
-        rules.extend(both(|rule| rule.vmap(Source, "tunnelled")));
-        rules.extend(both(|rule| rule.set_destination_mac(Destination, "homeward").accept()));
-        rules.push(Rule::any().is(Field::Meta(MetaKey::EtherTypeProtocol), ETHER_TYPE).accept());
+        rules.extend(for_both_families(|rule| rule.vmap(Source, "tunnelled")));
+        rules.extend(for_both_families(|rule| rule.set_destination_mac(Destination, "homeward").accept()));
+        rules.push(Rule::any().equals(Field::Meta(MetaKey::EtherTypeProtocol), ETHER_TYPE).accept());
         rules.push(Rule::any().discard());
-        table.chain("address", Some(Hook::Egress(tunnel::NAME.to_owned())), rules);
+        table.add_chain("address", Some(Hook::Egress(tunnel::NAME.to_owned())), rules);
         table
     }
 
     /// Hands the packets of selected Pods to the Node's routing, where the Node only bridges them to its LAN.
     /// The `deselected` traffic is still handed over, so that its connections can be reset.
-    pub fn bridge(&self, deselected: &Claimed) -> Option<Table> {
+    pub fn build_bridge_table(&self, deselected: &SelectedTraffic) -> Option<Table> {
         let network = self.network;
         self.bridges().next()?;
         let mut table = Table::new(BRIDGE);
-        self.exempt_sets(&mut table);
-        table.chain(LEFT_ALONE, None, []);
+        self.add_exempt_sets(&mut table);
+        table.add_chain(BYPASS_CHAIN, None, []);
         let (mut outward, mut inward) = (Vec::new(), Vec::new());
         for (address, pod) in self.local_pods().filter(|(it, pod)| pod.is_selected() || deselected.contains_key(it)) {
             let Some(route) = network.route_to(address) else { continue };
             let Some(mac) = self.bridge_at(route.link).and_then(|bridge| bridge.mac) else { continue };
-            let to_host = send_to(&mut table, mac, |rule| rule.set_for_host().accept());
+            let to_host = add_set_mac_chain(&mut table, mac, |rule| rule.set_pkttype_host().accept());
             let claimed = pod.paths.map(|path| path.verdict != Verdict::Bypass);
             let before = deselected.get(&address).unwrap_or(&claimed);
             let chains =
-                claimed.zip(before, |now, then| if *now || *then { to_host.clone() } else { LEFT_ALONE.to_owned() });
+                claimed.zip(before, |now, then| if *now || *then { to_host.clone() } else { BYPASS_CHAIN.to_owned() });
             // Conntrack must see a Pod's inbound packets, to distinguish its replies from its own connections.
             inward.extend(route.gateway.is_none().then(|| (address, chains.clone())));
             outward.push((address, chains));
         }
-        table.set("named", self.local_pods().map(|(address, _)| address));
+        table.add_set("named", self.local_pods().map(|(address, _)| address));
 
-        let is_far = |rule: Rule, end| rule.outside(end, "internal").outside(end, "lans");
-        let mut rules = vec![Rule::any().is(Field::Meta(MetaKey::PacketType), [0]).accept()];
+        let is_far = |rule: Rule, end| rule.not_in_set(end, "internal").not_in_set(end, "lans");
+        let mut rules = vec![Rule::any().equals(Field::Meta(MetaKey::PacketType), [0]).accept()];
         for (far, pod, map, pods) in
             [(Destination, Source, "from-pods", outward), (Source, Destination, "to-pods", inward)]
         {
-            dispatch(&mut table, map, far, pods);
-            rules.extend(both(|rule| is_far(rule, far).vmap(pod, map)));
+            add_dispatch_map(&mut table, map, far, pods);
+            rules.extend(for_both_families(|rule| is_far(rule, far).vmap(pod, map)));
         }
-        rules.extend(both(|rule| rule.within(Source, "named").accept()));
+        rules.extend(for_both_families(|rule| rule.in_set(Source, "named").accept()));
         for pods in ["internal"].into_iter().chain(self.options.drops_unknown_pods.then_some("lans")) {
-            rules.extend(both(|rule| is_far(rule.within(Source, pods), Destination).goto("unknown-source")));
+            rules.extend(for_both_families(|rule| {
+                is_far(rule.in_set(Source, pods), Destination).goto("unknown-source")
+            }));
         }
         // A bridge has no connection state.
-        self.unknown_sources(&mut table, |rule| rule);
-        table.chain("unknown", None, [Rule::any().counter().discard()]);
-        table.chain("steer", Some(Hook::Filter(PreRouting, -300)), rules);
-        self.close_other_ports(&mut table);
+        self.add_unknown_source_chain(&mut table, |rule| rule);
+        table.add_chain("unknown", None, [Rule::any().counter().discard()]);
+        table.add_chain("steer", Some(Hook::Filter(PreRouting, -300)), rules);
+        self.restrict_bridge_ports(&mut table);
         Some(table)
     }
 
     /// A packet that `br_netfilter` forwards gets its SNAT after the last bridge hook, and never passes the bridge's own
     /// egress hook. So it may only take a port that has the fence, or go to a Pod of this Node.
-    fn close_other_ports(&self, table: &mut Table) {
-        table.chain("ports", Some(Hook::Filter(Forward, -300)), self.leaving_marks().map(|rule| rule.goto("by-port")));
-        let mut rules: Vec<_> = fence::is_hooked(&self.ports).collect();
-        rules.extend(both(|rule| rule.within(Destination, "named")));
+    fn restrict_bridge_ports(&self, table: &mut Table) {
+        table.add_chain(
+            "ports",
+            Some(Hook::Filter(Forward, -300)),
+            self.match_snat_marks().map(|rule| rule.goto("by-port")),
+        );
+        let mut rules: Vec<_> = fence::match_hooked_links(&self.ports).collect();
+        rules.extend(for_both_families(|rule| rule.in_set(Destination, "named")));
         // Without `br_netfilter`, nothing keeps another program's mark from looking like ours.
-        rules.extend(both(|rule| rule.outside(Source, "named")));
-        table.chain("by-port", None, rules.into_iter().map(Rule::accept).chain([Rule::any().goto("stray")]));
-        table.chain("stray", None, [Rule::any().counter().discard()]);
+        rules.extend(for_both_families(|rule| rule.not_in_set(Source, "named")));
+        table.add_chain("by-port", None, rules.into_iter().map(Rule::accept).chain([Rule::any().goto("stray")]));
+        table.add_chain("stray", None, [Rule::any().counter().discard()]);
     }
 }

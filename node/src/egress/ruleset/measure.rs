@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use netlink_packet_netfilter::nftables::MetaKey;
 
-use super::dispatch::{LEFT_ALONE, dispatch};
-use super::{CONFIRMED, RELATED, REPLY, both};
+use super::dispatch::{BYPASS_CHAIN, add_dispatch_map};
+use super::{CONFIRMED, RELATED, REPLY, for_both_families};
 use crate::bgp;
 use crate::egress::fence;
 use crate::egress::plan::{Path, Plan, Pod, Verdict};
 use crate::netlink::conntrack::TCP;
-use crate::netlink::nft::Field::{self, Destination, Initiator, Translated};
+use crate::netlink::nft::Field::{self, Destination, OriginalSource, ReplyDestination};
 use crate::netlink::nft::{Rule, SetKind, Table};
 use crate::netlink::tunnel;
 
@@ -39,7 +39,7 @@ pub struct PathId {
 }
 
 impl PathId {
-    fn of(pod: &Pod, path: &Path) -> Option<PathId> {
+    fn from_path(pod: &Pod, path: &Path) -> Option<PathId> {
         let passes_here = matches!(path.verdict, Verdict::Snat(_)) || (pod.is_local && path.verdict == Verdict::Tunnel);
         let address = path.source.filter(|_| passes_here)?;
         Some(PathId { address, pod_node: pod.route.node.clone(), egress_node: path.egress_node.to_owned() })
@@ -56,41 +56,50 @@ impl Plan<'_> {
     /// The paths through this Node, each with whether its Egress Node hosts the IP yet.
     pub fn measured_paths(&self) -> BTreeMap<PathId, bool> {
         let all = self.pods.values().flat_map(|pod| pod.paths.values().map(move |path| (pod, path)));
-        all.filter_map(|(pod, path)| Some((PathId::of(pod, path)?, path.is_realised))).collect()
+        all.filter_map(|(pod, path)| Some((PathId::from_path(pod, path)?, path.is_realised))).collect()
     }
 
     pub(super) fn add_counters(&self, table: &mut Table) {
-        let chain =
-            |pod, path: &Path| PathId::of(pod, path).map_or_else(|| LEFT_ALONE.to_owned(), |it| it.chain_name());
+        let chain = |pod, path: &Path| {
+            PathId::from_path(pod, path).map_or_else(|| BYPASS_CHAIN.to_owned(), |it| it.chain_name())
+        };
         let selected = self.pods.iter().filter(|(_, pod)| pod.is_selected());
-        dispatch(table, "paths", Field::Server, selected.map(|(ip, pod)| (*ip, pod.paths.map(|it| chain(pod, it)))));
-        let request = Rule::any().differs(Field::Direction, REPLY);
+        add_dispatch_map(
+            table,
+            "paths",
+            Field::ReplySource,
+            selected.map(|(ip, pod)| (*ip, pod.paths.map(|it| chain(pod, it)))),
+        );
+        let request = Rule::any().not_equals(Field::Direction, REPLY);
         let retransmitted = request.clone().has_any_of(Field::Status, CONFIRMED);
-        let steps = [retransmitted, request.clone().oif(0), request, Rule::any()].map(|it| it.counter().back());
+        let steps =
+            [retransmitted, request.clone().oif(0), request, Rule::any()].map(|it| it.counter().return_to_caller());
         for path in self.measured_paths().keys() {
-            table.chain(&path.chain_name(), None, steps.clone());
+            table.add_chain(&path.chain_name(), None, steps.clone());
         }
-        table.chain(COUNT, None, both(|rule| rule.vmap(Initiator, "paths")));
-        let exits = [Rule::any().oifname(tunnel::NAME)].into_iter().chain(fence::is_hooked(&self.uplinks));
-        table.chain(COUNT_SENT, None, exits.map(|rule| rule.goto(COUNT)));
+        table.add_chain(COUNT, None, for_both_families(|rule| rule.vmap(OriginalSource, "paths")));
+        let exits = [Rule::any().oifname(tunnel::NAME)].into_iter().chain(fence::match_hooked_links(&self.uplinks));
+        table.add_chain(COUNT_SENT, None, exits.map(|rule| rule.goto(COUNT)));
         // An ICMP error is no answer: a firewall on the way may have sent it.
         let answer = |rule: Rule| rule.has_none_of(Field::State, RELATED).goto(COUNT);
-        let to_guest = both(|rule| rule.within(Translated, "carried").within(Initiator, "remote"));
-        table.chain(COUNT_GUEST_REPLY, None, to_guest.map(answer));
-        let to_local =
-            [Rule::any().iifname(tunnel::NAME)].into_iter().chain(both(|it| it.within(Translated, "carried")));
-        table.chain(COUNT_LOCAL_REPLY, None, to_local.map(answer));
+        let to_guest =
+            for_both_families(|rule| rule.in_set(ReplyDestination, "carried").in_set(OriginalSource, "remote"));
+        table.add_chain(COUNT_GUEST_REPLY, None, to_guest.map(answer));
+        let to_local = [Rule::any().iifname(tunnel::NAME)]
+            .into_iter()
+            .chain(for_both_families(|it| it.in_set(ReplyDestination, "carried")));
+        table.add_chain(COUNT_LOCAL_REPLY, None, to_local.map(answer));
     }
 }
 
 /// Rules for a NAT chain that fill [`BGP_ROUTERS`]. A router that has the speaker's session closes such a connection
 /// too soon for its socket to be seen.
-pub fn note_bgp_connections(table: &mut Table) -> [Rule; 2] {
-    table.map(BGP_ROUTERS, SetKind::Dynamic, []);
-    both(|rule| {
-        let to_router = rule.l4proto(TCP).is(Field::Transport(2, 2), bgp::PORT.to_be_bytes());
-        let of_node = to_router.is(Field::Meta(MetaKey::Iif), [0; 4]);
-        let foreign = of_node.differs(Field::Meta(MetaKey::Priority), bgp::SOCKET_PRIORITY.to_ne_bytes());
-        foreign.insert(Destination, BGP_ROUTERS, Some(Duration::from_secs(10)))
+pub fn track_bgp_connections(table: &mut Table) -> [Rule; 2] {
+    table.add_map(BGP_ROUTERS, SetKind::Dynamic, []);
+    for_both_families(|rule| {
+        let to_router = rule.l4proto(TCP).equals(Field::Transport(2, 2), bgp::PORT.to_be_bytes());
+        let of_node = to_router.equals(Field::Meta(MetaKey::Iif), [0; 4]);
+        let foreign = of_node.not_equals(Field::Meta(MetaKey::Priority), bgp::SOCKET_PRIORITY.to_ne_bytes());
+        foreign.add_to_set(Destination, BGP_ROUTERS, Some(Duration::from_secs(10)))
     })
 }

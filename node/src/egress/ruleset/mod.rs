@@ -27,36 +27,36 @@ use std::net::IpAddr;
 
 use netlink_packet_netfilter::NetfilterProtoFamily;
 
-use self::dispatch::LEFT_ALONE;
-pub use self::guard::{MISDIRECTED, MISDIRECTED_TIMEOUT, nat_hooks, resetting};
+use self::dispatch::BYPASS_CHAIN;
+pub use self::guard::{MISDIRECTED, MISDIRECTED_TIMEOUT, build_nat_hook_table, build_reset_set};
 pub use self::measure::{BGP_ROUTERS, PathId};
 pub use self::ports::is_block_full;
-pub use self::unknown::{HOLD, ON_HOLD, PASSED, SEEN, held, seen};
+pub use self::unknown::{HOLD_TIMEOUT, ON_HOLD, PASSED, SEEN_TIMEOUT, build_hold_sets, build_seen_set};
 use super::fence;
 use super::plan::Plan;
 use crate::netlink::conntrack::UDP;
 use crate::netlink::ip::Family;
-use crate::netlink::nft::Field::{self, Asked, Destination, Initiator, Source};
-use crate::netlink::nft::{Present, Rule, Table, TableId, Value};
+use crate::netlink::nft::Field::{self, Destination, OriginalDestination, OriginalSource, Source};
+use crate::netlink::nft::{KernelTable, Rule, Table, TableId, Value};
 use crate::netlink::ranges::Ranges;
 
 pub const INET: TableId = TableId(NetfilterProtoFamily::Inet, "holdfast");
 pub const BRIDGE: TableId = TableId(NetfilterProtoFamily::Bridge, "holdfast");
 pub const TUNNEL: TableId = TableId(NetfilterProtoFamily::NetDev, "holdfast");
 /// The chains that count and drop. Each is named for its reason.
-pub const DROPS: [&str; 4] = ["unplaced", "unknown", "stray", MISDIRECTED];
+pub const DROP_CHAINS: [&str; 4] = ["unplaced", "unknown", "stray", MISDIRECTED];
 /// The set of all Pods that an Egress selects, as far as they concern this Node.
 pub const SELECTED: &str = "selected";
 /// The map of this Node's selected Pods that says which of their traffic must leave from an egress IP.
 const VERIFIED: &str = "verified";
 
 /// The destinations to which an Egress applies, by Pod.
-pub type Claimed = BTreeMap<IpAddr, Ranges<bool>>;
+pub type SelectedTraffic = BTreeMap<IpAddr, Ranges<bool>>;
 
 /// Bits of `ct state`: new, related, established or related, and invalid or untracked.
 const NEW: [u8; 4] = 0b1000u32.to_ne_bytes();
 const RELATED: [u8; 4] = 0b100u32.to_ne_bytes();
-const KNOWN: [u8; 4] = 0b110u32.to_ne_bytes();
+const ESTABLISHED_OR_RELATED: [u8; 4] = 0b110u32.to_ne_bytes();
 const UNTRACKED: [u8; 4] = 0b100_0001u32.to_ne_bytes();
 /// Bits of `ct status`.
 const ASSURED: [u8; 4] = 0x4u32.to_ne_bytes();
@@ -72,80 +72,82 @@ const SYN: [u8; 1] = [2];
 const ACK: [u8; 1] = [0x10];
 
 /// The name of the chain that counts the traffic from an egress IP.
-pub fn chain_of(address: IpAddr) -> String {
+pub fn exit_chain_name(address: IpAddr) -> String {
     format!("from-{address}").replace(':', ".")
 }
 
 /// The traffic that the previous agent's table selects. A Pod without destinations is selected for all.
-pub fn inherited(present: &Present) -> Claimed {
-    let everywhere = |(pod, _): (IpAddr, &Value)| (pod, Ranges::new(Family::of(pod), true, []));
-    let mut claimed: Claimed = present.addresses(SELECTED).map(everywhere).collect();
-    for (pod, value) in present.addresses(VERIFIED) {
+pub fn read_selected_traffic(present: &KernelTable) -> SelectedTraffic {
+    let everywhere = |(pod, _): (IpAddr, &Value)| (pod, Ranges::new(Family::from_address(pod), true, []));
+    let mut claimed: SelectedTraffic = present.set_elements(SELECTED).map(everywhere).collect();
+    for (pod, value) in present.set_elements(VERIFIED) {
         if let Value::Goto(chain) = value {
-            claimed.insert(pod, dispatch::claimed(present, pod, chain));
+            claimed.insert(pod, dispatch::read_selected_destinations(present, pod, chain));
         }
     }
     claimed
 }
 
-fn both(rule: impl Fn(Rule) -> Rule) -> [Rule; 2] {
+fn for_both_families(rule: impl Fn(Rule) -> Rule) -> [Rule; 2] {
     Family::BOTH.map(|family| rule(Rule::ip(family)))
 }
 
 impl Plan<'_> {
     /// The table `inet holdfast`, which steers and translates the Pods' traffic.
-    pub fn inet(&self, tunnel_mtu: Option<u32>) -> Table {
+    pub fn build_inet_table(&self, tunnel_mtu: Option<u32>) -> Table {
         let mut table = Table::new(INET);
-        table.set("carried", self.exits.keys().copied());
-        table.set(SELECTED, self.pods.iter().filter(|(_, pod)| pod.is_selected()).map(|(address, _)| *address));
-        for reason in DROPS {
-            table.chain(reason, None, [Rule::any().counter().discard()]);
+        table.add_set("carried", self.exits.keys().copied());
+        table.add_set(SELECTED, self.pods.iter().filter(|(_, pod)| pod.is_selected()).map(|(address, _)| *address));
+        for reason in DROP_CHAINS {
+            table.add_chain(reason, None, [Rule::any().counter().discard()]);
         }
-        table.chain(LEFT_ALONE, None, []);
-        self.exempt_chain(&mut table);
-        self.marks(&mut table);
-        self.steer(&mut table, tunnel_mtu);
+        table.add_chain(BYPASS_CHAIN, None, []);
+        self.add_exempt_chain(&mut table);
+        self.add_mark_chains(&mut table);
+        self.add_steering_chains(&mut table, tunnel_mtu);
         self.add_counters(&mut table);
-        self.snat(&mut table);
-        self.guard(&mut table);
+        self.add_snat_chains(&mut table);
+        self.add_guard_chains(&mut table);
         table
     }
 
     /// The data plane's part of the fence.
-    pub fn fence_checks(&self) -> Table {
-        fence::checks(&self.fenced(), self.held(), &self.uplinks, &self.ports)
+    pub fn build_fence_checks(&self) -> Table {
+        fence::build_check_table(&self.fenced_networks(), self.held_ips(), &self.uplinks, &self.ports)
     }
 
     /// The sets of the exempt destinations: those of all Pods, and those of bridged ones.
-    fn exempt_sets(&self, table: &mut Table) {
-        table.networks("internal", &self.internal);
-        table.networks("lans", &self.lans.iter().copied().collect());
+    fn add_exempt_sets(&self, table: &mut Table) {
+        table.add_interval_set("internal", &self.internal);
+        table.add_interval_set("lans", &self.lans.iter().copied().collect());
     }
 
     /// Rules that accept the traffic to exempt destinations.
-    fn exempt(&self) -> Vec<Rule> {
-        let mut rules = vec![both(|rule| rule.within(Destination, "internal"))];
+    fn exempt_rules(&self) -> Vec<Rule> {
+        let mut rules = vec![for_both_families(|rule| rule.in_set(Destination, "internal"))];
         if !self.lans.is_empty() {
             // With br_netfilter, bridged packets also pass the IP hooks.
-            let in_lan = |rule: Rule, pod| rule.within(pod, "bridged").within(Destination, "lans");
-            rules.push(both(|rule| in_lan(rule.has_none_of(Field::Status, DNAT), Initiator)));
-            rules.push(both(|rule| in_lan(rule.has_any_of(Field::State, UNTRACKED), Source)));
+            let in_lan = |rule: Rule, pod| rule.in_set(pod, "bridged").in_set(Destination, "lans");
+            rules.push(for_both_families(|rule| in_lan(rule.has_none_of(Field::Status, DNAT), OriginalSource)));
+            rules.push(for_both_families(|rule| in_lan(rule.has_any_of(Field::State, UNTRACKED), Source)));
         }
         rules.into_iter().flatten().map(Rule::accept).collect()
     }
 
     /// The same exemptions, for use after routing.
-    fn exempt_chain(&self, table: &mut Table) {
-        self.exempt_sets(table);
-        table.set("bridged", self.local_pods().map(|(address, _)| address).filter(|it| self.is_bridged(*it)));
+    fn add_exempt_chain(&self, table: &mut Table) {
+        self.add_exempt_sets(table);
+        table.add_set("bridged", self.local_pods().map(|(address, _)| address).filter(|it| self.is_bridged(*it)));
         // IPVS changes the destination after routing, and without conntrack's DNAT.
-        let asked = both(|rule| rule.has_none_of(Field::Status, DNAT).within(Asked, "internal").accept());
-        table.chain("exempt", None, self.exempt().into_iter().chain(asked));
+        let original_destination = for_both_families(|rule| {
+            rule.has_none_of(Field::Status, DNAT).in_set(OriginalDestination, "internal").accept()
+        });
+        table.add_chain("exempt", None, self.exempt_rules().into_iter().chain(original_destination));
     }
 
     /// Matches the tunnel's outer packets, so that chains can accept them early.
-    fn vxlan(&self, rule: Rule) -> Rule {
-        let rule = rule.l4proto(UDP).is(Field::Transport(2, 2), self.options.tunnel_port.to_be_bytes());
-        rule.is(Field::Transport(12, 3), &self.options.tunnel_vni.to_be_bytes()[1..])
+    fn match_vxlan(&self, rule: Rule) -> Rule {
+        let rule = rule.l4proto(UDP).equals(Field::Transport(2, 2), self.options.tunnel_port.to_be_bytes());
+        rule.equals(Field::Transport(12, 3), &self.options.tunnel_vni.to_be_bytes()[1..])
     }
 }

@@ -51,8 +51,8 @@ impl Translation {
     pub fn add_chain(self, table: &mut Table) {
         let (Translation::Local(source, PortBlocks { shared, .. }) | Translation::Remote(source, shared)) = self;
         let own = if let Translation::Local(_, blocks) = self { blocks.own } else { 0 };
-        let (any, protocol) = (Rule::ip(Family::of(source)), Field::Meta(MetaKey::L4Proto));
-        let others = any.clone().differs(protocol, [TCP]).differs(protocol, [UDP]);
+        let (any, protocol) = (Rule::ip(Family::from_address(source)), Field::Meta(MetaKey::L4Proto));
+        let others = any.clone().not_equals(protocol, [TCP]).not_equals(protocol, [UDP]);
         let mut rules = vec![others.snat(source, split_block(own)[1].as_ref())];
         let mapped = split_block(if let Translation::Local(..) = self { ALL_PORTS } else { SHARED_BLOCK });
         for (class, mapped) in mapped.iter().flatten().enumerate() {
@@ -60,9 +60,9 @@ impl Translation {
             let usual = match (own, shared) {
                 (Some(own), Some(_)) if own.len() > 1 => {
                     let (meter, size) = (format!("opened-{}-v", own.len()), u32::from(own.end() - own.start()) + 1);
-                    table.map(&meter, SetKind::DynamicFlows, []);
+                    table.add_map(&meter, SetKind::DynamicFlows, []);
                     let rule = any.clone().has_source_port(mapped);
-                    rules.push(rule.clone().within(Field::Flow, FULL[class]).snat(source, shared.as_ref()));
+                    rules.push(rule.clone().in_set(Field::Flow, FULL[class]).snat(source, shared.as_ref()));
                     rules.push(
                         rule.exceeds_meter(Field::Flow, &meter, size * 60 / 8, size / 2).snat(source, shared.as_ref()),
                     );
@@ -72,7 +72,7 @@ impl Translation {
             };
             rules.extend(usual.map(|ports| any.clone().has_source_port(mapped).snat(source, Some(ports))));
         }
-        table.chain(&self.chain_name(), None, rules.into_iter().chain([any.snat(source, None)]));
+        table.add_chain(&self.chain_name(), None, rules.into_iter().chain([any.snat(source, None)]));
     }
 }
 
@@ -86,7 +86,7 @@ impl Plan<'_> {
     pub(super) fn add_full_blocks(&self, table: &mut Table) {
         for (name, is_privileged) in FULL.into_iter().zip([true, false]) {
             let full = self.full_blocks.iter().filter(|it| it.is_privileged == is_privileged);
-            table.flows(name, full.map(|it| (it.pod, it.server)));
+            table.add_flow_set(name, full.map(|it| (it.pod, it.server)));
         }
     }
 }

@@ -2,90 +2,110 @@
 
 use netlink_packet_netfilter::nftables::InetHookNumber::PreRouting;
 
-use super::dispatch::{LEFT_ALONE, dispatch};
+use super::dispatch::{BYPASS_CHAIN, add_dispatch_map};
 use super::measure::COUNT;
-use super::{ASSURED, CONFIRMED, DNAT, NEW, REPLY, SELECTED, SNAT, SYN, TCP_FLAGS, UNTRACKED, both, chain_of};
+use super::{
+    ASSURED, CONFIRMED, DNAT, NEW, REPLY, SELECTED, SNAT, SYN, TCP_FLAGS, UNTRACKED, exit_chain_name, for_both_families,
+};
 use crate::egress::options::RouteClass;
 use crate::egress::plan::{Path, Plan, Verdict};
 use crate::netlink::conntrack::TCP;
 use crate::netlink::ip::Family;
-use crate::netlink::nft::Field::{self, Destination, Initiator, Source, Translated};
+use crate::netlink::nft::Field::{self, Destination, OriginalSource, ReplyDestination, Source};
 use crate::netlink::nft::{Hook, Rule, Table};
 use crate::netlink::tunnel;
 
 /// `RTN_LOCAL`, a value of `fib daddr type`. `RTN_BROADCAST` differs only in the last bit, so one lookup finds both.
 const RTN_LOCAL: u32 = 2;
 
-fn syn(rule: Rule) -> Rule {
+fn match_syn(rule: Rule) -> Rule {
     rule.l4proto(TCP).has_any_of(TCP_FLAGS, SYN)
 }
 
-fn if_opening(rule: Rule) -> Rule {
+fn goto_opening_unless_assured(rule: Rule) -> Rule {
     rule.has_none_of(Field::Status, ASSURED).goto("opening")
 }
 
 impl Plan<'_> {
-    pub(super) fn steer(&self, table: &mut Table, tunnel_mtu: Option<u32>) {
+    pub(super) fn add_steering_chains(&self, table: &mut Table, tunnel_mtu: Option<u32>) {
         let own = |path: &Path| match path.verdict {
-            Verdict::Bypass => LEFT_ALONE.to_owned(),
+            Verdict::Bypass => BYPASS_CHAIN.to_owned(),
             Verdict::Drop => "unplaced".to_owned(),
             Verdict::Tunnel => "to-tunnel".to_owned(),
-            Verdict::Snat(source) => chain_of(source),
+            Verdict::Snat(source) => exit_chain_name(source),
         };
-        dispatch(table, "pods", Destination, self.local_pods().map(|(address, pod)| (address, pod.paths.map(own))));
+        add_dispatch_map(
+            table,
+            "pods",
+            Destination,
+            self.local_pods().map(|(address, pod)| (address, pod.paths.map(own))),
+        );
         let guest = |path: &Path| match path.verdict {
-            Verdict::Snat(source) => chain_of(source),
+            Verdict::Snat(source) => exit_chain_name(source),
             _ => "stray".to_owned(),
         };
-        dispatch(table, "guests", Destination, self.guests().map(|(address, pod)| (address, pod.paths.map(guest))));
-        table.set("remote", self.guests().map(|(address, _)| address));
+        add_dispatch_map(
+            table,
+            "guests",
+            Destination,
+            self.remote_pods().map(|(address, pod)| (address, pod.paths.map(guest))),
+        );
+        table.add_set("remote", self.remote_pods().map(|(address, _)| address));
 
-        let mut rules: Vec<_> = self.neutralise().collect();
+        let mut rules: Vec<_> = self.neutralise_mark_rules().collect();
         rules.push(Rule::any().iifname(tunnel::NAME).goto("from-tunnel"));
-        rules.push(Rule::any().is(Field::Direction, REPLY).goto("replies"));
-        rules.extend(self.exempt());
+        rules.push(Rule::any().equals(Field::Direction, REPLY).goto("replies"));
+        rules.extend(self.exempt_rules());
         // A connection with SNAT was forwarded, so its packets are spared the route lookup.
-        rules.extend(both(|rule| rule.has_any_of(Field::Status, SNAT).vmap(Source, "pods")));
+        rules.extend(for_both_families(|rule| rule.has_any_of(Field::Status, SNAT).vmap(Source, "pods")));
         rules.push(Rule::any().has_bits(Field::DestinationType, !1, RTN_LOCAL).accept());
-        rules.extend(both(|rule| rule.vmap(Source, "pods")));
-        rules.extend(self.passing_through());
-        rules.extend(both(|rule| rule.within(Source, "internal").goto("unknown-source")));
-        table.chain("steer", Some(Hook::Filter(PreRouting, self.options.hook_priority)), rules);
-        self.unknown_sources(table, |rule| rule.has_any_of(Field::State, NEW));
-        let to_tunnel = self.route_by(RouteClass::TUNNEL).into_iter().chain([if_opening(Rule::any())]);
-        table.chain("to-tunnel", None, to_tunnel);
+        rules.extend(for_both_families(|rule| rule.vmap(Source, "pods")));
+        rules.extend(self.transit_rules());
+        rules.extend(for_both_families(|rule| rule.in_set(Source, "internal").goto("unknown-source")));
+        table.add_chain("steer", Some(Hook::Filter(PreRouting, self.options.hook_priority)), rules);
+        self.add_unknown_source_chain(table, |rule| rule.has_any_of(Field::State, NEW));
+        let to_tunnel =
+            self.route_class_rules(RouteClass::TUNNEL).into_iter().chain([goto_opening_unless_assured(Rule::any())]);
+        table.add_chain("to-tunnel", None, to_tunnel);
 
-        let remote = both(|rule| rule.within(Translated, "carried").within(Destination, "remote").goto("to-tunnel"));
-        let local = both(|rule| rule.within(Translated, "carried").within(Destination, SELECTED).goto("clamp"));
+        let remote = for_both_families(|rule| {
+            rule.in_set(ReplyDestination, "carried").in_set(Destination, "remote").goto("to-tunnel")
+        });
+        let local = for_both_families(|rule| {
+            rule.in_set(ReplyDestination, "carried").in_set(Destination, SELECTED).goto("clamp")
+        });
         // A reply to an IP that has moved would reach the Pod's Node outside the tunnel, and be tracked there as a new
         // connection to the Pod.
-        let former = both(|rule| rule.within(Translated, "fenced").outside(Initiator, "fenced").goto("stray"));
-        table.chain("replies", None, [remote, local, former].concat());
+        let former = for_both_families(|rule| {
+            rule.in_set(ReplyDestination, "fenced").not_in_set(OriginalSource, "fenced").goto("stray")
+        });
+        table.add_chain("replies", None, [remote, local, former].concat());
 
-        let mut rules = vec![Rule::any().is(Field::Direction, REPLY).accept()];
-        rules.extend(both(|rule| rule.vmap(Source, "guests")));
-        table.chain("from-tunnel", None, rules.into_iter().chain([Rule::any().goto("stray")]));
+        let mut rules = vec![Rule::any().equals(Field::Direction, REPLY).accept()];
+        rules.extend(for_both_families(|rule| rule.vmap(Source, "guests")));
+        table.add_chain("from-tunnel", None, rules.into_iter().chain([Rule::any().goto("stray")]));
 
         // Also connections that leave from their Pod's Node get small segments, because the address may move.
         let clamp = |family: Family| {
             let size = u16::try_from(tunnel_mtu?.checked_sub(family.pick(40, 60))?).ok()?;
-            Some(syn(Rule::ip(family)).clamp_segment(size))
+            Some(match_syn(Rule::ip(family)).clamp_mss(size))
         };
-        table.chain("clamp", None, Family::BOTH.into_iter().filter_map(clamp));
+        table.add_chain("clamp", None, Family::BOTH.into_iter().filter_map(clamp));
         let first = Rule::any().has_none_of(Field::Status, CONFIRMED);
-        let retransmitted = syn(Rule::any()).has_any_of(Field::Status, CONFIRMED).differs(Field::Direction, REPLY);
-        table.chain("opening", None, [first.jump(COUNT), retransmitted.jump(COUNT), Rule::any().goto("clamp")]);
-        self.exit_chains(table);
+        let retransmitted =
+            match_syn(Rule::any()).has_any_of(Field::Status, CONFIRMED).not_equals(Field::Direction, REPLY);
+        table.add_chain("opening", None, [first.jump(COUNT), retransmitted.jump(COUNT), Rule::any().goto("clamp")]);
+        self.add_exit_chains(table);
     }
 
     /// Rules that accept packets from other machines, which cannot be from an unknown Pod of this Node.
-    fn passing_through(&self) -> Vec<Rule> {
+    fn transit_rules(&self) -> Vec<Rule> {
         let mut rules = Vec::new();
         for (index, uplink) in &self.uplinks {
             if self.bridge_at(*index).is_some() {
                 // The packets of this Node's own Pods come in by such an uplink, too.
-                rules.extend(both(|rule| rule.iifname(uplink).within(Destination, "lans").accept()));
-                rules.extend(both(|rule| rule.iifname(uplink).within(Source, "nodes").accept()));
+                rules.extend(for_both_families(|rule| rule.iifname(uplink).in_set(Destination, "lans").accept()));
+                rules.extend(for_both_families(|rule| rule.iifname(uplink).in_set(Source, "nodes").accept()));
             } else {
                 rules.push(Rule::any().iifname(uplink).accept());
             }
@@ -93,9 +113,9 @@ impl Plan<'_> {
         rules
     }
 
-    fn exit_chains(&self, table: &mut Table) {
+    fn add_exit_chains(&self, table: &mut Table) {
         if self.bridges().next().is_some() {
-            table.chain("may-be-bridged", None, self.route_by(RouteClass::BRIDGED));
+            table.add_chain("may-be-bridged", None, self.route_class_rules(RouteClass::BRIDGED));
         }
         for (address, exit) in &self.exits {
             // Without a connection there is no NAT.
@@ -105,19 +125,19 @@ impl Plan<'_> {
                 let rate = it.rate_bits_per_second.div_ceil(8).min(12_500_000_000);
                 // Its bucket holds one second of the rate, plus this.
                 let more = (it.burst_bits / 8).saturating_sub(rate);
-                rules.push(Rule::any().exceeds(rate, u32::try_from(more).unwrap_or(u32::MAX)).discard());
+                rules.push(Rule::any().exceeds_rate(rate, u32::try_from(more).unwrap_or(u32::MAX)).discard());
             }
-            rules.extend(self.route_by(exit.way));
-            for bridge in self.bridges().filter(|_| exit.way == RouteClass::DIRECT) {
+            rules.extend(self.route_class_rules(exit.route_class));
+            for bridge in self.bridges().filter(|_| exit.route_class == RouteClass::DIRECT) {
                 // br_netfilter bridges a packet whose route after DNAT leads back to its bridge. And only the packets
                 // of `bridged` Pods are handed to the Node's routing in the first place.
                 let from_bridge = |rule: Rule| rule.iifname(&bridge.name);
                 rules.push(from_bridge(Rule::any()).has_any_of(Field::Status, DNAT).jump("may-be-bridged"));
-                let unrouted = from_bridge(Rule::ip(Family::of(*address))).outside(Source, "bridged");
+                let unrouted = from_bridge(Rule::ip(Family::from_address(*address))).not_in_set(Source, "bridged");
                 rules.push(unrouted.has_none_of(Field::Status, DNAT).jump("may-be-bridged"));
             }
-            rules.push(if_opening(Rule::any().counter()));
-            table.chain(&chain_of(*address), None, rules);
+            rules.push(goto_opening_unless_assured(Rule::any().counter()));
+            table.add_chain(&exit_chain_name(*address), None, rules);
         }
     }
 }

@@ -5,8 +5,8 @@ use std::io;
 
 use holdfast_api::v1;
 
-use super::{Output, REFUSED_MAX, Session};
-use crate::egress::desired_state::by_address;
+use super::{COMMIT_FAILURES_MAX, Output, Session};
+use crate::egress::desired_state::key_by_address;
 
 /// The most digests of routes in a heartbeat, which must stay below 4 MiB.
 const DIGESTS_MAX: usize = 16_000;
@@ -14,12 +14,12 @@ const DIGESTS_MAX: usize = 16_000;
 impl Session {
     pub(super) fn send_heartbeat(&mut self) {
         let Some(mut report) = self.build_report() else {
-            return self.standing.report.hand_overs.clear();
+            return self.plane_status.report.hand_overs.clear();
         };
-        self.failpoints.reach("arming");
+        self.failpoints.stop_if_set("arming");
         let armed = self.arm_leases();
-        self.failpoints.reach("armed");
-        if let Some((_, why)) = self.refused.as_ref().filter(|(count, _)| *count >= REFUSED_MAX) {
+        self.failpoints.stop_if_set("armed");
+        if let Some((_, why)) = self.commit_failures.as_ref().filter(|(count, _)| *count >= COMMIT_FAILURES_MAX) {
             why.clone_into(&mut report.trouble);
         }
         match armed {
@@ -35,29 +35,32 @@ impl Session {
     /// Returns the key of the regular lease.
     fn arm_leases(&mut self) -> io::Result<Option<u32>> {
         if self.stopping.is_some() && self.restart_lease.is_none() {
-            self.restart_lease = self.fence.arm(true)?;
+            self.restart_lease = self.fence.arm_lease(true)?;
         }
-        self.fence.arm(false)
+        self.fence.arm_lease(false)
     }
 
     fn build_report(&mut self) -> Option<v1::NodeReport> {
-        let (stream, standing) = (self.stream.as_mut()?, &mut self.standing);
-        let hand_overs = std::mem::take(&mut standing.report.hand_overs);
-        let mut report = v1::NodeReport { hand_overs, obeyed: stream.obeyed, ..standing.report.clone() };
-        let known: BTreeSet<_> = by_address(&report.carried, |it| &it.address).map(|(address, _)| address).collect();
-        for (address, &epoch) in self.fence.carried().iter().filter(|(address, _)| !known.contains(*address)) {
+        let (stream, plane_status) = (self.stream.as_mut()?, &mut self.plane_status);
+        let hand_overs = std::mem::take(&mut plane_status.report.hand_overs);
+        let mut report = v1::NodeReport { hand_overs, obeyed: stream.last_enforced, ..plane_status.report.clone() };
+        let known: BTreeSet<_> =
+            key_by_address(&report.carried, |it| &it.address).map(|(address, _)| address).collect();
+        for (address, &epoch) in self.fence.allowed_ips().iter().filter(|(address, _)| !known.contains(*address)) {
             report.carried.push(v1::CarriedAddress { address: address.to_string(), epoch, ..Default::default() });
         }
         if !stream.has_granted && self.fence.is_leased() {
             for it in &mut report.carried {
-                it.is_leased = it.address.parse().is_ok_and(|address| self.fence.carried().contains_key(&address));
+                it.is_leased = it.address.parse().is_ok_and(|address| self.fence.allowed_ips().contains_key(&address));
             }
         }
-        let last = self.stopping.zip(self.fence.lengths()).map(|((_, last), lengths)| last.min(lengths.restart));
+        let last =
+            self.stopping.zip(self.fence.lease_durations()).map(|((_, last), lengths)| last.min(lengths.restart));
         report.last_lease_ms = last.map(|last| u64::try_from(last.as_millis()).unwrap_or(u64::MAX));
-        report.applied = if standing.applied.stream == stream.received.stream { standing.applied.number } else { 0 };
+        report.applied =
+            if plane_status.applied.stream == stream.received.stream { plane_status.applied.number } else { 0 };
         if let Some(health) = &mut report.health {
-            (health.reached, health.unreached) = (self.probes.reached(), self.probes.unreached());
+            (health.reached, health.unreached) = (self.probes.reachable(), self.probes.unreachable());
         }
         let mut witness = v1::WitnessReport {
             is_candidate: self.options.asks_witnesses,

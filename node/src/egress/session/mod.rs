@@ -24,21 +24,21 @@ use rand::rngs::StdRng;
 
 use super::data_plane::Event;
 use super::failpoints::Failpoints;
-use super::fence::{Fence, Lengths, Wanted, Written};
+use super::fence::{CommittedFence, DesiredFence, Fence, LeaseDurations};
 use super::options::GatewayOptions;
 use super::probes::Probes;
-use super::standing::{OrderId, Standing};
+use super::status::{DataPlaneStatus, OrderId};
 use super::witness::Witness;
 
 /// How long a stopping agent waits for the leader's shutdown ack (`farewell`).
-const FAREWELL_TIMEOUT: Duration = Duration::from_secs(4);
+const SHUTDOWN_ACK_TIMEOUT: Duration = Duration::from_secs(4);
 /// How much longer an idle agent waits for an answer. It has no lease to lose, and a new connection would add a TLS
 /// handshake to the work of a busy leader. HTTP/2 pings find a dead connection sooner.
 const IDLE_RESPONSE_TIMEOUT: Duration = Duration::from_mins(1);
 /// How much longer an idle agent waits before it repeats a heartbeat.
 const IDLE_TICK: Duration = Duration::from_secs(4);
 /// After this many failed transactions in a row, the Node reports that it cannot host IPs.
-const REFUSED_MAX: u32 = 3;
+const COMMIT_FAILURES_MAX: u32 = 3;
 
 pub enum Input {
     /// A leader has accepted a stream, which replaces the current one. The routes are those of selected Pods.
@@ -46,8 +46,8 @@ pub enum Input {
     Order(Box<v1::NodeOrder>),
     StreamEnded,
     Peer(PeerMessage),
-    Committed(io::Result<Written>),
-    DataPlane(Box<Standing>),
+    Committed(io::Result<CommittedFence>),
+    DataPlane(Box<DataPlaneStatus>),
     /// Shut down, and leave a restart lease of this duration.
     Stop(Duration),
     /// The time of [`Session::next_timer`] has been reached.
@@ -62,7 +62,7 @@ pub enum Output {
     StreamTimedOut,
     Peer(String, PeerMessage),
     /// A transaction of the fence. `None` repairs the fence with the last one.
-    Commit(Option<Wanted>),
+    Commit(Option<DesiredFence>),
     DataPlane(Event),
     Renewed {
         is_first_of_stream: bool,
@@ -71,7 +71,7 @@ pub enum Output {
     /// The lease has expired while the Node hosts IPs.
     Lapsed,
     Exit {
-        has_farewell: bool,
+        has_shutdown_ack: bool,
     },
 }
 
@@ -82,7 +82,7 @@ struct Stream {
     /// The last order received.
     received: OrderId,
     /// The last order that the fence enforces. It is 0 until a grant has revoked any longer lease.
-    obeyed: u64,
+    last_enforced: u64,
     /// The routes for the first heartbeat, until that is sent.
     unreported_routes: Option<Vec<v1::PodRoute>>,
     has_granted: bool,
@@ -100,7 +100,7 @@ pub struct Session {
     random: StdRng,
     outputs: Vec<Output>,
     stream: Option<Stream>,
-    streams: u64,
+    stream_count: u64,
     next_tick: Instant,
     is_heartbeat_due: bool,
     topology: Parts,
@@ -109,18 +109,18 @@ pub struct Session {
     /// While the agent is idle, the time until which it is ready without a lease.
     idle_until: Option<Instant>,
     /// The data plane's part of the next report.
-    standing: Standing,
+    plane_status: DataPlaneStatus,
     /// Orders for the data plane that wait for the fence.
     orders: Vec<Event>,
     /// The time of the stop request, and the duration of the restart lease.
     stopping: Option<(Instant, Duration)>,
     /// The key of the restart lease.
     restart_lease: Option<u32>,
-    has_farewell: bool,
+    has_shutdown_ack: bool,
     /// The lease state last sent to the data plane.
     is_leased: bool,
     /// The number of consecutive failed transactions, and the last error.
-    refused: Option<(u32, String)>,
+    commit_failures: Option<(u32, String)>,
 }
 
 impl Session {
@@ -134,8 +134,8 @@ impl Session {
         now: Instant,
     ) -> Session {
         // This lets the agent renew the previous agent's lease during an outage.
-        if let Some(usual) = witness.lease() {
-            fence.set_lengths(Lengths { usual, restart: options.restart_lease });
+        if let Some(regular) = witness.max_lease() {
+            fence.set_lease_durations(LeaseDurations { regular, restart: options.restart_lease });
         }
         Session {
             options,
@@ -146,32 +146,32 @@ impl Session {
             random: StdRng::from_seed(seed),
             outputs: Vec::new(),
             stream: None,
-            streams: 0,
+            stream_count: 0,
             next_tick: now,
             is_heartbeat_due: false,
             route_digests: None,
             topology: Parts::default(),
             idle_until: None,
-            standing: Standing::default(),
+            plane_status: DataPlaneStatus::default(),
             orders: Vec::new(),
             stopping: None,
             restart_lease: None,
-            has_farewell: false,
+            has_shutdown_ack: false,
             is_leased: true,
-            refused: None,
+            commit_failures: None,
         }
     }
 
     pub fn handle_input(&mut self, input: Input, now: Instant) -> Vec<Output> {
         match input {
-            Input::Welcome(welcome, routes) => self.follow_leader(welcome, routes, now),
+            Input::Welcome(welcome, routes) => self.handle_welcome(welcome, routes, now),
             Input::Order(order) => self.handle_order(*order, now),
             Input::StreamEnded => self.stream = None,
             Input::Peer(message) => self.handle_peer_message(&message, now),
             Input::Committed(result) => self.handle_commit(result),
             Input::DataPlane(mut status) => {
-                status.report.hand_overs.append(&mut self.standing.report.hand_overs);
-                (self.standing, self.is_heartbeat_due) = (*status, true);
+                status.report.hand_overs.append(&mut self.plane_status.report.hand_overs);
+                (self.plane_status, self.is_heartbeat_due) = (*status, true);
             }
             Input::Stop(last_lease) => (self.stopping, self.is_heartbeat_due) = (Some((now, last_lease)), true),
             Input::Timer if now >= self.next_tick => self.handle_tick(now),
@@ -181,9 +181,9 @@ impl Session {
         self.grant_lease();
         self.outputs.extend(self.fence.take_transaction().map(|it| Output::Commit(Some(it))));
         self.update_data_plane(now);
-        let has_farewell = self.has_farewell && self.fence.is_written();
-        if has_farewell || self.stopping.is_some_and(|(since, _)| now >= since + FAREWELL_TIMEOUT) {
-            self.outputs.push(Output::Exit { has_farewell });
+        let has_shutdown_ack = self.has_shutdown_ack && self.fence.is_committed();
+        if has_shutdown_ack || self.stopping.is_some_and(|(since, _)| now >= since + SHUTDOWN_ACK_TIMEOUT) {
+            self.outputs.push(Output::Exit { has_shutdown_ack });
         } else if std::mem::take(&mut self.is_heartbeat_due) {
             self.send_heartbeat();
         }
@@ -191,7 +191,7 @@ impl Session {
     }
 
     pub fn next_timer(&self) -> Instant {
-        if self.is_idle() && self.stopping.is_none() && self.refused.is_none() {
+        if self.is_idle() && self.stopping.is_none() && self.commit_failures.is_none() {
             let (due, earliest) =
                 (self.stream.as_ref().and_then(|it| it.pace.idle_until()), self.next_tick + IDLE_TICK);
             return due.map_or(earliest, |it| it.max(earliest));
@@ -210,20 +210,21 @@ impl Session {
 
     /// Whether the Node needs no lease.
     fn is_idle(&self) -> bool {
-        self.idle_until.is_some() && self.fence.carried().is_empty()
+        self.idle_until.is_some() && self.fence.allowed_ips().is_empty()
     }
 
-    fn follow_leader(&mut self, welcome: v1::Welcome, routes: Vec<v1::PodRoute>, now: Instant) {
+    fn handle_welcome(&mut self, welcome: v1::Welcome, routes: Vec<v1::PodRoute>, now: Instant) {
         let lease = Duration::from_millis(welcome.lease_ms);
         let restart = welcome.restart_lease_ms.map_or(Duration::MAX, Duration::from_millis);
-        self.fence.set_lengths(Lengths { usual: lease, restart: restart.min(self.options.restart_lease) });
+        self.fence
+            .set_lease_durations(LeaseDurations { regular: lease, restart: restart.min(self.options.restart_lease) });
         self.outputs.push(Output::DataPlane(Event::LeaseLength(lease)));
-        self.streams += 1;
+        self.stream_count += 1;
         self.stream = Some(Stream {
             lease,
             pace: Pace::new(lease, now),
-            received: OrderId { stream: self.streams, number: 0 },
-            obeyed: 0,
+            received: OrderId { stream: self.stream_count, number: 0 },
+            last_enforced: 0,
             unreported_routes: Some(routes),
             has_granted: false,
             grant: None,
@@ -232,9 +233,9 @@ impl Session {
     }
 
     fn handle_tick(&mut self, now: Instant) {
-        let lease = self.fence.lengths().map(|it| it.usual);
+        let lease = self.fence.lease_durations().map(|it| it.regular);
         self.next_tick = now + Pace::heartbeat(lease.unwrap_or(Duration::MAX));
-        if self.refused.is_some() {
+        if self.commit_failures.is_some() {
             self.outputs.push(Output::Commit(None));
         }
         if let Some(lease) = lease.filter(|_| !self.witness.has_leader(now)) {

@@ -9,27 +9,27 @@ use holdfast_api::v1;
 use rand::RngExt;
 use tracing::warn;
 
-use super::{Output, REFUSED_MAX, Session};
+use super::{COMMIT_FAILURES_MAX, Output, Session};
 use crate::egress::data_plane::Event;
-use crate::egress::desired_state::by_address;
-use crate::egress::fence::{Epochs, Written};
+use crate::egress::desired_state::key_by_address;
+use crate::egress::fence::{CommittedFence, Epochs};
 
 impl Session {
     pub(super) fn handle_order(&mut self, mut order: v1::NodeOrder, now: Instant) {
         let Some(stream) = &mut self.stream else { return };
-        self.failpoints.reach("answered");
+        self.failpoints.stop_if_set("answered");
         stream.pace.record_order(&order, now, self.random.random());
         self.topology.join(&mut order);
         stream.received.number = take(&mut order.number);
-        let (lease, is_farewell) = (take(&mut order.lease), take(&mut order.farewell));
+        let (lease, is_shutdown_ack) = (take(&mut order.lease), take(&mut order.farewell));
         if lease != 0 {
-            stream.grant = Some((lease, is_farewell));
-            self.witness.note_grant(stream.lease, take(&mut order.is_leader_busy), now);
+            stream.grant = Some((lease, is_shutdown_ack));
+            self.witness.record_grant(stream.lease, take(&mut order.is_leader_busy), now);
             self.idle_until = (take(&mut order.idle_ms) != 0).then(|| stream.pace.deadline());
         }
         if let Some(all) = &order.assignments {
-            let carried: Epochs = by_address(&all.items, |it| &it.address).map(|(at, it)| (at, it.epoch)).collect();
-            self.fence.set_carried(carried);
+            let carried: Epochs = key_by_address(&all.items, |it| &it.address).map(|(at, it)| (at, it.epoch)).collect();
+            self.fence.set_allowed_ips(carried);
         }
         if let Some(Err(error)) = order.witnesses.take().map(|config| self.witness.configure(config)) {
             warn!(%error, "cannot save the new witnesses; the previous ones stay in effect");
@@ -53,26 +53,26 @@ impl Session {
         digests.by_address.extend(order.routes.iter().map(|it| (it.address.clone(), digest_route(it))));
     }
 
-    pub(super) fn handle_commit(&mut self, written: io::Result<Written>) {
-        let before = self.fence.carried().len();
-        match written.and_then(|it| self.fence.note_written(it)) {
+    pub(super) fn handle_commit(&mut self, written: io::Result<CommittedFence>) {
+        let before = self.fence.allowed_ips().len();
+        match written.and_then(|it| self.fence.handle_commit(it)) {
             Ok(has_new_rules) => {
-                self.refused = None;
+                self.commit_failures = None;
                 self.restart_lease.take_if(|_| has_new_rules);
-                let has_removed = self.fence.carried().len() < before;
+                let has_removed = self.fence.allowed_ips().len() < before;
                 if has_removed {
-                    self.failpoints.reach("fenced");
-                } else if !self.orders.is_empty() && self.fence.is_written() {
-                    self.failpoints.reach("assigned");
+                    self.failpoints.stop_if_set("fenced");
+                } else if !self.orders.is_empty() && self.fence.is_committed() {
+                    self.failpoints.stop_if_set("assigned");
                 }
                 self.is_heartbeat_due = has_new_rules || has_removed;
             }
             Err(error) => {
-                let count = self.refused.take().map_or(0, |(count, _)| count).saturating_add(1);
-                if count <= REFUSED_MAX {
+                let count = self.commit_failures.take().map_or(0, |(count, _)| count).saturating_add(1);
+                if count <= COMMIT_FAILURES_MAX {
                     warn!(%error, "failed to program the fence");
                 }
-                self.refused = Some((count, error.to_string()));
+                self.commit_failures = Some((count, error.to_string()));
             }
         }
     }
@@ -80,30 +80,30 @@ impl Session {
     /// Activates the lease that the leader has granted, once every removal from the fence is committed.
     pub(super) fn grant_lease(&mut self) {
         let Some(stream) = &mut self.stream else { return };
-        if let Some((usual, is_farewell)) = stream.grant.take_if(|_| self.fence.may_grant()) {
+        if let Some((regular, is_shutdown_ack)) = stream.grant.take_if(|_| self.fence.may_grant()) {
             // The ledger has the restart lease only if the Node keeps its addresses.
-            let last = self.restart_lease.filter(|_| is_farewell && !self.fence.carried().is_empty());
-            if matches!(self.fence.grant(last.unwrap_or(usual)), Ok(true)) {
-                self.has_farewell = is_farewell;
+            let last = self.restart_lease.filter(|_| is_shutdown_ack && !self.fence.allowed_ips().is_empty());
+            if matches!(self.fence.grant_lease(last.unwrap_or(regular)), Ok(true)) {
+                self.has_shutdown_ack = is_shutdown_ack;
                 self.outputs.push(Output::Renewed { is_first_of_stream: !replace(&mut stream.has_granted, true) });
-                self.failpoints.reach("renewed");
+                self.failpoints.stop_if_set("renewed");
             }
         }
-        if stream.has_granted && self.fence.is_written() {
-            stream.obeyed = stream.received.number;
+        if stream.has_granted && self.fence.is_committed() {
+            stream.last_enforced = stream.received.number;
         }
     }
 
     /// Passes on the orders that the fence enforces, and the state of the lease.
     pub(super) fn update_data_plane(&mut self, now: Instant) {
-        if self.fence.is_written() {
+        if self.fence.is_committed() {
             self.outputs.extend(self.orders.drain(..).map(Output::DataPlane));
         }
         // The data plane of an idle agent has nothing to withdraw, and is spared two passes for each heartbeat.
         let is_leased =
             self.is_idle() || self.fence.is_inherited() || self.fence.lease_end().is_some_and(|end| now < end);
         if replace(&mut self.is_leased, is_leased) != is_leased {
-            self.outputs.extend((!is_leased && !self.fence.carried().is_empty()).then_some(Output::Lapsed));
+            self.outputs.extend((!is_leased && !self.fence.allowed_ips().is_empty()).then_some(Output::Lapsed));
             self.outputs.push(Output::DataPlane(Event::Leased(is_leased)));
         }
     }

@@ -37,7 +37,7 @@ use super::session::Session;
 use super::streams::open_streams;
 use super::witness::Witness;
 use crate::controller::{Controller, Replicas};
-use crate::ipam::sync::LIST;
+use crate::ipam::sync::LIST_INTERVAL;
 
 /// The environment of a simulated agent.
 pub struct Machine {
@@ -73,13 +73,13 @@ async fn run_ipam(controller: &Controller, adds: &[Add], observed: &RefCell<Obse
     let (mut list_due, mut attached) = (Instant::now(), 0);
     loop {
         if let Ok(listed) = controller.heartbeat((Instant::now() < list_due).then_some(attached), &[]).await {
-            list_due = listed.map_or(list_due, |_| Instant::now() + LIST);
+            list_due = listed.map_or(list_due, |_| Instant::now() + LIST_INTERVAL);
             while attached < adds.len() && controller.attach(&adds[attached], false).await.is_ok() {
                 attached += 1;
             }
             observed.borrow_mut().attached = attached;
         }
-        sleep(controller.pause()).await;
+        sleep(controller.heartbeat_interval()).await;
     }
 }
 
@@ -91,9 +91,9 @@ async fn run_gateway(controller: &Arc<Controller>, machine: Machine) -> io::Resu
     let ((to_plane, events), (to_session, from_plane)) = (std::sync::mpsc::channel(), mpsc::unbounded_channel());
     let ((to_writer, transactions), (results, from_writer)) = (std::sync::mpsc::channel(), mpsc::unbounded_channel());
     let (leaders, (_never_stops, stop)) = (open_streams(controller, &state), oneshot::channel());
-    let (peers, permits) = (Peers::Simulated { send, received }, Permits::unread(&fence));
+    let (peers, permits) = (Peers::Simulated { send, received }, Permits::disconnected(&fence));
     let mut plane = Plane::new(agent.node, &fence, observed);
-    let session = Session::new(options(), fence, witness, failpoints.clone(), rand::random(), Instant::now());
+    let session = Session::new(default_options(), fence, witness, failpoints.clone(), rand::random(), Instant::now());
     let runtime =
         Runtime { leaders, peers, to_writer, from_writer, to_plane, from_plane, stop, permits, state, failpoints };
     let mut session = pin!(runtime.run(session));
@@ -108,7 +108,7 @@ async fn run_gateway(controller: &Arc<Controller>, machine: Machine) -> io::Resu
             }
             events.try_recv().map_or(Poll::Pending, |event| Poll::Ready(Continue(event)))
         });
-        let due = plane.due();
+        let due = plane.next_deadline();
         tokio::select! {
             next = next => match next {
                 Continue(event) => plane.handle_event(event, Instant::now()),
@@ -123,6 +123,6 @@ async fn run_gateway(controller: &Arc<Controller>, machine: Machine) -> io::Resu
 }
 
 /// The session reads only the options that concern the lease.
-fn options() -> GatewayOptions {
+fn default_options() -> GatewayOptions {
     GatewayOptions { asks_witnesses: true, restart_lease: Duration::from_mins(1), ..GatewayOptions::default() }
 }

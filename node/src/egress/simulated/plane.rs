@@ -12,11 +12,11 @@ use holdfast_api::v1;
 use crate::egress::data_plane::Event;
 use crate::egress::desired_state::DesiredState;
 use crate::egress::fence::Fence;
-use crate::egress::standing::{NEIGHBOURS, OrderId, Standing};
 use crate::egress::state::State;
+use crate::egress::status::{DataPlaneStatus, NEIGHBOURS, OrderId};
 
 /// How long the probes for a duplicate IP take.
-const PROBING: Duration = Duration::from_millis(150);
+const PROBE_DURATION: Duration = Duration::from_millis(150);
 
 /// The state of a simulated agent. Times are by the wall clock, so that other processes can compare them.
 #[derive(Default)]
@@ -68,8 +68,8 @@ pub struct Plane {
     received: OrderId,
     claims: BTreeMap<IpAddr, Claim>,
     is_leased: bool,
-    next: Standing,
-    sent: Standing,
+    next: DataPlaneStatus,
+    sent: DataPlaneStatus,
     observed: Rc<RefCell<Observed>>,
 }
 
@@ -81,19 +81,19 @@ impl Plane {
             neighbours: Vec::new(),
             received: OrderId::default(),
             claims: fence
-                .carried()
+                .allowed_ips()
                 .iter()
                 .map(|(ip, epoch)| (*ip, Claim { epoch: *epoch, probed_until: None }))
                 .collect(),
             is_leased: true,
-            next: Standing::default(),
-            sent: Standing::default(),
+            next: DataPlaneStatus::default(),
+            sent: DataPlaneStatus::default(),
             observed,
         }
     }
 
     /// The next time at which [`Plane::poll_status`] may change without an event.
-    pub fn due(&self) -> Option<Instant> {
+    pub fn next_deadline(&self) -> Option<Instant> {
         self.claims.values().filter_map(|claim| claim.probed_until).min().filter(|_| self.is_leased)
     }
 
@@ -107,7 +107,7 @@ impl Plane {
 
     fn apply_order(&mut self, id: OrderId, mut order: v1::NodeOrder, now: Instant) {
         if let Some(topology) = order.topology.take() {
-            self.note_topology(&topology);
+            self.apply_topology(&topology);
         }
         let mut observed = self.observed.borrow_mut();
         // A stream's first order grants a lease.
@@ -123,7 +123,7 @@ impl Plane {
             observed.rerouted = Some(SystemTime::now());
         }
         let has_new_routes = order.all_routes || !order.routes.is_empty() || !order.ended_routes.is_empty();
-        self.orders.add(order);
+        self.orders.apply_order(order);
         let DesiredState { assignments, routes, has_routes, .. } = &self.orders;
         if self.orders.has_assignments {
             self.claims.retain(|address, claim| {
@@ -138,7 +138,7 @@ impl Plane {
         for (address, assignment) in assignments {
             self.claims.entry(*address).or_insert_with(|| {
                 observed.taken += 1;
-                Claim { epoch: assignment.epoch, probed_until: Some(now + PROBING) }
+                Claim { epoch: assignment.epoch, probed_until: Some(now + PROBE_DURATION) }
             });
         }
         let local = || routes.values().filter(|route| route.node == self.node && !route.egress_node.is_empty());
@@ -158,7 +158,7 @@ impl Plane {
         before.is_some_and(|it| (&it.egress_node, it.realised) != (&route.egress_node, route.realised))
     }
 
-    fn note_topology(&mut self, topology: &v1::Topology) {
+    fn apply_topology(&mut self, topology: &v1::Topology) {
         let own = topology.nodes.iter().find(|it| it.name == self.node);
         self.next.report.own_addresses = own.map(|it| it.addresses.clone()).unwrap_or_default();
         // The next ones by name, and then the first.
@@ -171,7 +171,7 @@ impl Plane {
     }
 
     /// Hosts the IPs whose probes have ended, and returns the status if it has changed.
-    pub fn poll_status(&mut self, now: Instant) -> Option<Standing> {
+    pub fn poll_status(&mut self, now: Instant) -> Option<DataPlaneStatus> {
         let is_leased = self.is_leased;
         let carried = self.claims.iter_mut().map(|(address, claim)| {
             claim.probed_until.take_if(|until| is_leased && *until <= now);

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use super::plane::Plane;
 use crate::egress::failpoints::Failpoints;
-use crate::egress::fence::Wanted;
+use crate::egress::fence::DesiredFence;
 use crate::egress::fence::simulated::Kernel;
 use crate::egress::options::GatewayOptions;
 use crate::egress::session::{Input, Output, Session};
@@ -52,7 +52,7 @@ pub struct Process {
     session: Session,
     plane: Plane,
     restart_lease: Duration,
-    transactions: VecDeque<Wanted>,
+    transactions: VecDeque<DesiredFence>,
 }
 
 impl Process {
@@ -83,13 +83,13 @@ impl Process {
     }
 
     pub fn is_timer_due(&self, now: Instant) -> bool {
-        now >= self.session.next_timer() || self.plane.due().is_some_and(|due| now >= due)
+        now >= self.session.next_timer() || self.plane.next_deadline().is_some_and(|due| now >= due)
     }
 
     pub fn handle_stimulus(&mut self, stimulus: Stimulus, boot: &mut Boot, now: Instant) -> Vec<Effect> {
         let (mut effects, mut next) = (Vec::new(), self.convert_stimulus(stimulus, boot));
         while let Some(input) = next.take() {
-            let mut has_plane_run = self.plane.due().is_some_and(|due| now >= due);
+            let mut has_plane_run = self.plane.next_deadline().is_some_and(|due| now >= due);
             for output in self.session.handle_input(input, now) {
                 match output {
                     Output::Heartbeat(report) => effects.push(Effect::Heartbeat(report)),

@@ -3,7 +3,7 @@
 use netlink_packet_route::link::LinkFlags;
 
 use super::fixture::{Node, cidr, ip};
-use crate::egress::advertiser::Advertising;
+use crate::egress::advertiser::AdvertisingStatus;
 use crate::egress::checks::Settings;
 use crate::egress::desired_state::Pool;
 
@@ -36,11 +36,11 @@ fn a_pool_is_unserved_if_its_traffic_would_not_pass() {
             sysctl: &|name| (name == setting.0).then_some(setting.1),
             has_strict_firewalld: setting.0 == "firewalld",
             silent_gateways: &["198.51.100.1".to_owned()],
-            advertising: Advertising::default(),
+            advertising: AdvertisingStatus::default(),
             tunnel_error: None,
             vlan_errors: &[].into(),
         };
-        let why = node.plan().health("here", &settings).unserved_pools.remove("p");
+        let why = node.plan().check_health("here", &settings).unserved_pools.remove("p");
         assert_eq!(why.is_some(), expected.is_some(), "{address} with {setting:?}: {why:?}");
         assert!(why.zip(expected).is_none_or(|(why, expected)| why.contains(expected)), "{address} with {setting:?}");
     }
@@ -61,7 +61,7 @@ fn a_pool_on_no_lan_is_routed_and_needs_a_route_and_a_session() {
         let pool = Pool { name: "p".to_owned(), addresses: vec![ip(address)], gateway: gateway.map(cidr), vlan: None };
         node.desired.named_pools.push(pool);
         let faults = [(!has_session).then(|| "no session".to_owned()), None];
-        let advertising = Advertising { link: Some(link.to_owned()), faults, ..Advertising::default() };
+        let advertising = AdvertisingStatus { link: Some(link.to_owned()), faults, ..AdvertisingStatus::default() };
         let settings = Settings {
             sysctl: &|_| None,
             has_strict_firewalld: false,
@@ -70,7 +70,7 @@ fn a_pool_on_no_lan_is_routed_and_needs_a_route_and_a_session() {
             tunnel_error: None,
             vlan_errors: &[].into(),
         };
-        let mut health = node.plan().health("here", &settings);
+        let mut health = node.plan().check_health("here", &settings);
         let why = health.unserved_pools.remove("p");
         assert_eq!(
             (health.routed_pools == ["p"], why.is_some()),

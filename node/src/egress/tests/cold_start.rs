@@ -40,10 +40,10 @@ fn verdict(disk: &TempDir, node: &Node, journal: &[Record]) -> Option<Verdict> {
 }
 
 fn verdict_to(disk: &TempDir, node: &Node, journal: &[Record], destination: &str) -> Option<Verdict> {
-    let orders = boot(disk).orders(journal, &node.options)?;
+    let orders = boot(disk).build_desired_state(journal, &node.options)?;
     let plan = Plan::new("here", &node.options, &orders, &node.network, BTreeMap::new());
     assert!(plan.internal.contains(ip("10.96.0.10")) && plan.internal.contains(ip("10.88.2.1")));
-    Some(plan.pods[&journal[0].addresses[0].address.addr()].paths.at(ip(destination)).verdict)
+    Some(plan.pods[&journal[0].addresses[0].address.addr()].paths.value_at(ip(destination)).verdict)
 }
 
 fn until(what: &str, holds: impl Fn() -> bool) {
@@ -61,7 +61,7 @@ fn running() -> (TempDir, Node, ColdStart) {
     node.pod(FREE, "here", None);
     node.pod(SELECTED, "here", EGRESS);
     let mut agent = boot(&disk);
-    agent.save(&node.desired);
+    agent.save_checkpoint(&node.desired);
     until("there is a checkpoint", || disk.path().join("egress/checkpoint").exists());
     (disk, node, agent)
 }
@@ -86,7 +86,7 @@ fn only_a_pod_that_no_egress_selected_leaves_the_cluster() {
 fn a_pod_that_becomes_selected_leaves_the_checkpoint() {
     let (disk, mut node, mut agent) = running();
     node.pod(FREE, "here", EGRESS);
-    agent.save(&node.desired);
+    agent.save_checkpoint(&node.desired);
     until("it is dropped", || verdict(&disk, &node, &[record(FREE, "")]) == Some(Verdict::Drop));
 }
 
@@ -95,7 +95,7 @@ fn only_the_destinations_of_an_egress_are_dropped() {
     let (disk, mut node, mut agent) = running();
     node.destinations(FREE, &["192.0.2.0/24"], EGRESS);
     node.destinations(SELECTED, &["203.0.113.0/24"], None);
-    agent.save(&node.desired);
+    agent.save_checkpoint(&node.desired);
     for pod in [FREE, SELECTED] {
         let verdicts = || ["192.0.2.1", "203.0.113.1"].map(|to| verdict_to(&disk, &node, &[record(pod, "")], to));
         until(pod, || verdicts() == [Some(Verdict::Drop), Some(Verdict::Bypass)]);
@@ -109,7 +109,7 @@ fn without_a_readable_checkpoint_pods_wait_for_the_leader() {
         fs::write(disk.path().join("egress/checkpoint"), damaged).expect("writes");
         assert_eq!(verdict(&disk, &node, &[record(FREE, "")]), None);
     }
-    ColdStart::forget(&Directory(disk.path().into())).expect("it can be removed");
+    ColdStart::remove_checkpoint(&Directory(disk.path().into())).expect("it can be removed");
     assert!(!disk.path().join("egress/checkpoint").exists());
 }
 
@@ -117,6 +117,7 @@ fn without_a_readable_checkpoint_pods_wait_for_the_leader() {
 async fn restored_tables_count_only_for_the_journals_answers() {
     let state = State::default();
     state.readings().restored = [(ip(FREE), "uid".to_owned())].into();
-    let knows = async |uid, had_them| timeout(Duration::ZERO, state.knows(uid, &[ip(FREE)], had_them)).await.is_ok();
+    let knows =
+        async |uid, had_them| timeout(Duration::ZERO, state.wait_for_pod(uid, &[ip(FREE)], had_them)).await.is_ok();
     assert_eq!([knows("uid", true).await, knows("uid", false).await, knows("other", true).await], [true, false, false]);
 }

@@ -1,8 +1,8 @@
 //! Tests of which connections a route change affects.
 
 use super::fixture::{Node, cidr, ip};
-use crate::egress::connections::Swept;
-use crate::egress::ruleset::Claimed;
+use crate::egress::connections::ConntrackSweeper;
+use crate::egress::ruleset::SelectedTraffic;
 use crate::netlink::ip::Family;
 use crate::netlink::ranges::Ranges;
 
@@ -21,8 +21,8 @@ fn node(egresses: [Option<(&str, &str)>; 3]) -> Node {
     node
 }
 
-fn servers(claimed: &Claimed) -> Vec<usize> {
-    (0..SERVERS.len()).filter(|at| claimed.get(&ip(POD)).is_some_and(|it| *it.at(ip(SERVERS[*at])))).collect()
+fn servers(claimed: &SelectedTraffic) -> Vec<usize> {
+    (0..SERVERS.len()).filter(|at| claimed.get(&ip(POD)).is_some_and(|it| *it.value_at(ip(SERVERS[*at])))).collect()
 }
 
 #[test]
@@ -36,10 +36,10 @@ fn only_the_connections_whose_route_has_changed_are_touched() {
         ("a destination is removed", [None, SECOND, None], [vec![0], vec![], vec![0]]),
         ("all are removed", [None, None, None], [vec![0, 1], vec![], vec![0, 1]]),
     ] {
-        let mut swept = Swept::inherited(&Claimed::new());
-        swept.follow(&node([FIRST, SECOND, None]).plan());
-        let deselected = swept.deselected(&node(now).plan());
-        let [changed, reselected] = swept.follow(&node(now).plan());
+        let mut sweeper = ConntrackSweeper::from_inherited(&SelectedTraffic::new());
+        sweeper.simulate_sweep(&node([FIRST, SECOND, None]).plan());
+        let deselected = sweeper.deselected_traffic(&node(now).plan());
+        let [changed, reselected] = sweeper.simulate_sweep(&node(now).plan());
         assert_eq!([&changed, &reselected, &deselected].map(servers), expected, "{what}");
     }
 }
@@ -47,7 +47,7 @@ fn only_the_connections_whose_route_has_changed_are_touched() {
 #[test]
 fn a_restarted_agent_keeps_connections_that_no_egress_applied_to() {
     let claimed = Ranges::by_longest_prefix(Family::V4, false, [(cidr("192.0.2.0/24"), true)]);
-    let mut swept = Swept::inherited(&Claimed::from([(ip(POD), claimed)]));
-    let [changed, reselected] = swept.follow(&node([FIRST, None, None]).plan());
+    let mut sweeper = ConntrackSweeper::from_inherited(&SelectedTraffic::from([(ip(POD), claimed)]));
+    let [changed, reselected] = sweeper.simulate_sweep(&node([FIRST, None, None]).plan());
     assert_eq!([&changed, &reselected].map(servers), [vec![0], vec![]]);
 }

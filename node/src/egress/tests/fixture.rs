@@ -125,7 +125,7 @@ impl Node {
 
     /// Lets traffic leave from an address. Epoch 0 is that of a static egress IP.
     pub fn host(&mut self, address: &str, epoch: u64) -> &mut v1::Assignment {
-        self.exits.insert(ip(address), Exit { link: UPLINK, way: RouteClass::DIRECT, is_routed: false });
+        self.exits.insert(ip(address), Exit { link: UPLINK, route_class: RouteClass::DIRECT, is_routed: false });
         let egress = format!("of {address}");
         let assignment = v1::Assignment { address: address.to_owned(), epoch, egress, ..v1::Assignment::default() };
         self.desired.assignments.entry(ip(address)).or_insert(assignment)

@@ -6,4 +6,4 @@ mod connections;
 mod fixture;
 mod plan;
 mod ruleset;
-mod standing;
+mod status;

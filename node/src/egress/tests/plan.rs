@@ -20,7 +20,7 @@ fn the_verdict_on_a_pod_follows_from_its_egress() {
             let plan = node.plan();
             let pod = &plan.pods[&ip("10.244.1.5")];
             assert_eq!(
-                (pod.paths.uniform().map(|it| it.verdict), pod.is_local),
+                (pod.paths.uniform_value().map(|it| it.verdict), pod.is_local),
                 (Some(verdict), is_local),
                 "{why}, and it is {on}"
             );
@@ -35,7 +35,7 @@ fn an_outdated_route_does_not_use_a_pool_ip_that_another_egress_has_now() {
         node.host("10.88.200.1", epoch);
         node.pod("10.244.1.5", "there", Some(("10.88.200.1", "here")));
         node.desired.routes.values_mut().for_each(|it| it.egress = "deleted".to_owned());
-        assert_eq!(node.plan().pods[&ip("10.244.1.5")].paths.uniform().map(|it| it.verdict), Some(verdict));
+        assert_eq!(node.plan().pods[&ip("10.244.1.5")].paths.uniform_value().map(|it| it.verdict), Some(verdict));
     }
 }
 
@@ -60,7 +60,7 @@ fn one_pod_takes_several_paths_by_destination() {
         ("203.0.113.128", Verdict::Tunnel),
         ("198.51.100.1", Verdict::Drop),
     ] {
-        assert_eq!(pod.paths.at(ip(destination)).verdict, verdict, "{destination}");
+        assert_eq!(pod.paths.value_at(ip(destination)).verdict, verdict, "{destination}");
     }
     assert_eq!(pod.egress_nodes().collect::<Vec<_>>(), ["third", "there", "there"]);
 }
@@ -102,7 +102,7 @@ fn egress_ips_need_a_lease_and_no_other_address_does() {
     let left =
         Address { link: UPLINK, network: cidr("198.51.100.3/32"), is_global: true, is_ours: true, seconds_left: 3 };
     node.network.addresses.push(left);
-    let fenced = node.plan().fenced();
+    let fenced = node.plan().fenced_networks();
     for (what, address, is_fenced) in [
         ("a free address of a pool", "10.88.200.9", true),
         ("the same by IPv6", "fd88::e:9", true),
@@ -175,6 +175,6 @@ fn a_bridge_is_a_lan_only_with_an_outward_port() {
         node.link(7, "docker0", "bridge", &["172.17.0.1/16"]);
         node.port(8, "port", kind, 7);
         node.network.outward_veths.extend(is_learnt.then_some(8));
-        assert_eq!(node.network.lan_of(ip("172.17.200.10")).is_some(), is_lan, "{kind:?}");
+        assert_eq!(node.network.find_lan_address(ip("172.17.200.10")).is_some(), is_lan, "{kind:?}");
     }
 }

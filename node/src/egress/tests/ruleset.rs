@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::fixture::{Node, ip};
-use crate::egress::fence::{self, Lengths};
+use crate::egress::fence::{self, LeaseDurations};
 use crate::netlink::nft::Table;
 
 #[track_caller]
 fn assert_golden(name: &str, node: &Node) {
     let plan = node.plan();
-    let tables = [plan.inet(Some(1450)), plan.tunnel(), plan.fence_checks()];
-    assert_listing(name, tables.into_iter().chain(plan.bridge(&BTreeMap::new())));
+    let tables = [plan.build_inet_table(Some(1450)), plan.build_tunnel_table(), plan.build_fence_checks()];
+    assert_listing(name, tables.into_iter().chain(plan.build_bridge_table(&BTreeMap::new())));
 }
 
 #[track_caller]
@@ -70,13 +70,13 @@ fn more_pods_with_the_same_destinations_add_no_chain_on_their_egress_node() {
             node.pod(&pod, "there", None);
             node.destinations(&pod, &["192.0.2.0/24", "203.0.113.0/24"], Some(("10.88.200.1", "here")));
         }
-        node.plan().inet(Some(1450)).to_string().lines().filter(|line| line.starts_with("  chain ")).count()
+        node.plan().build_inet_table(Some(1450)).to_string().lines().filter(|line| line.starts_with("  chain ")).count()
     };
     assert_eq!(chains(1), chains(200));
 }
 
 #[test]
 fn golden_rules_of_the_lease() {
-    let lengths = Lengths { usual: Duration::from_secs(3), restart: Duration::from_mins(1) };
-    assert_listing("lease", [fence::grants(&[(ip("10.88.200.1"), 7)].into(), lengths, &[0; 16])]);
+    let lengths = LeaseDurations { regular: Duration::from_secs(3), restart: Duration::from_mins(1) };
+    assert_listing("lease", [fence::build_grant_table(&[(ip("10.88.200.1"), 7)].into(), lengths, &[0; 16])]);
 }

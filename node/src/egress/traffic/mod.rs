@@ -16,7 +16,7 @@ use holdfast_api::v1::traffic_report::Stall;
 use tokio::sync::watch;
 use tracing::warn;
 
-use self::paths::{Counts, GRACE, MEMORY, PathTracker};
+use self::paths::{Counts, PathTracker, STALL_EXPIRY, STALL_GRACE};
 use super::plan::{FullBlock, Plan};
 use super::ruleset::{BGP_ROUTERS, INET, MISDIRECTED, MISDIRECTED_TIMEOUT, PathId};
 use super::state::State;
@@ -42,7 +42,7 @@ pub struct Targets {
 }
 
 impl Targets {
-    pub fn of(plan: &Plan) -> Targets {
+    pub fn from_plan(plan: &Plan) -> Targets {
         let selected = plan.local_pods().filter(|(_, pod)| pod.is_selected());
         let blocks = selected.map(|(address, pod)| (address, pod.paths.map(|path| path.ports.own))).collect();
         Targets { paths: plan.measured_paths(), blocks, hosted: plan.exits.keys().copied().collect() }
@@ -66,7 +66,7 @@ pub fn spawn_monitor(
     state: Arc<State>,
     changed: impl Fn(Measurements) + Send + 'static,
 ) -> io::Result<TargetSender> {
-    let ((sender, targets), netlink) = (watch::channel(None::<Arc<Targets>>), Netlink::netfilter()?);
+    let ((sender, targets), netlink) = (watch::channel(None::<Arc<Targets>>), Netlink::open_netfilter()?);
     let mut monitor = Monitor { node, state, has_new_connections: true, ..Monitor::default() };
     thread::Builder::new().name("traffic".to_owned()).spawn(move || {
         let mut last_error = None;
@@ -108,7 +108,7 @@ impl Monitor {
     fn take_sample(&mut self, netlink: &Netlink, targets: &Targets, now: Instant) -> io::Result<()> {
         self.sample_paths(netlink, targets, now)?;
         self.sample_misdirected(netlink, now)?;
-        let routers: BTreeSet<_> = nft::expiries(netlink, INET, BGP_ROUTERS)?.into_keys().collect();
+        let routers: BTreeSet<_> = nft::read_expiries(netlink, INET, BGP_ROUTERS)?.into_keys().collect();
         // An administrator who tries the port is no daemon.
         self.latest.contested_routers =
             Some(routers).filter(|it| !it.is_empty() && bgp::has_listener()).unwrap_or_default();
@@ -116,7 +116,7 @@ impl Monitor {
     }
 
     fn sample_paths(&mut self, netlink: &Netlink, targets: &Targets, now: Instant) -> io::Result<()> {
-        let counters = if targets.paths.is_empty() { BTreeMap::new() } else { nft::counters(netlink, INET)? };
+        let counters = if targets.paths.is_empty() { BTreeMap::new() } else { nft::read_counters(netlink, INET)? };
         let (is_first, mut trackers) = (self.trackers.is_none(), self.trackers.take().unwrap_or_default());
         trackers.retain(|path, _| targets.paths.contains_key(path));
         for (path, is_hosted) in &targets.paths {
@@ -165,17 +165,17 @@ impl Monitor {
 
     /// Some replies are misdirected in every move, so only those count that keep coming.
     fn sample_misdirected(&mut self, netlink: &Netlink, now: Instant) -> io::Result<()> {
-        let expiries = nft::expiries(netlink, INET, MISDIRECTED)?;
+        let expiries = nft::read_expiries(netlink, INET, MISDIRECTED)?;
         self.misdirected.retain(|address, _| expiries.contains_key(address));
         let lasting = expiries.into_iter().filter(|(address, left)| {
-            now + *left >= *self.misdirected.entry(*address).or_insert(now) + GRACE + MISDIRECTED_TIMEOUT
+            now + *left >= *self.misdirected.entry(*address).or_insert(now) + STALL_GRACE + MISDIRECTED_TIMEOUT
         });
         self.latest.report.misdirected = lasting.map(|(address, _)| address.to_string()).take(REPORTED_MAX).collect();
         Ok(())
     }
 
     fn audit_ports(&mut self, netlink: &Netlink, targets: &Targets, now: Instant) -> io::Result<()> {
-        let failures = conntrack::insert_failures(netlink)?;
+        let failures = conntrack::read_insert_failures(netlink)?;
         if failures != self.nat_failures.0 {
             self.nat_failures = (failures, Some(now));
         }
@@ -189,7 +189,7 @@ impl Monitor {
         let entries = if targets.paths.is_empty() { Vec::new() } else { Entry::list(netlink, is_relevant)? };
         let connections: Vec<_> = entries.into_iter().map(|entry| entry.connection).collect();
         self.latest.full_blocks = ports::find_full_blocks(&connections, &targets.blocks);
-        let has_failures = self.nat_failures.1.is_some_and(|at| now < at + MEMORY);
+        let has_failures = self.nat_failures.1.is_some_and(|at| now < at + STALL_EXPIRY);
         let exhausted = has_failures.then(|| ports::find_exhausted(&connections, &targets.hosted));
         self.latest.report.exhausted = exhausted.into_iter().flatten().take(REPORTED_MAX).collect();
         (self.last_audit, self.has_new_connections) = (Some((now, now.elapsed())), false);

@@ -6,9 +6,9 @@ use holdfast_api::v1::traffic_report::Step;
 
 /// A step has stalled after this many consecutive misses, the first of which is older than [`STALL_GRACE`].
 const MISSED_MIN: u64 = 3;
-pub const GRACE: Duration = Duration::from_secs(3);
+pub const STALL_GRACE: Duration = Duration::from_secs(3);
 /// A stall ends when a connection passes, or after this time without any.
-pub const MEMORY: Duration = Duration::from_mins(2);
+pub const STALL_EXPIRY: Duration = Duration::from_mins(2);
 
 /// How many connections have entered the Node and were sent on, how many early replies have come, and how many SYNs
 /// were retransmitted after they were sent on. A SYN that was dropped before has no conntrack entry, so it enters
@@ -39,7 +39,7 @@ impl PathTracker {
     }
 
     pub fn inherit_counts(counts: Counts, now: Instant) -> PathTracker {
-        PathTracker { unknown_until: (counts[0] > 0).then_some(now + MEMORY), ..PathTracker::starting_at(counts) }
+        PathTracker { unknown_until: (counts[0] > 0).then_some(now + STALL_EXPIRY), ..PathTracker::starting_at(counts) }
     }
 
     /// Returns the growth since the last sample.
@@ -51,11 +51,11 @@ impl PathTracker {
         let [entered, sent, replies, retransmitted] = growth;
         for (misses, (tried, passed)) in self.misses.iter_mut().zip([(entered, sent), (sent + retransmitted, replies)])
         {
-            misses.take_if(|it| passed > 0 || now > it.last + MEMORY);
+            misses.take_if(|it| passed > 0 || now > it.last + STALL_EXPIRY);
             if tried > 0 && passed == 0 {
                 let misses = misses.get_or_insert(Misses { first: now, last: now, count: 0, after_grace: 0 });
                 (misses.last, misses.count) = (now, misses.count + tried);
-                misses.after_grace += if now >= misses.first + GRACE { tried } else { 0 };
+                misses.after_grace += if now >= misses.first + STALL_GRACE { tried } else { 0 };
             }
         }
         self.unknown_until.take_if(|until| replies > 0 || now > *until);
@@ -65,7 +65,7 @@ impl PathTracker {
     /// The first step that has stalled, and whether that is sustained.
     pub fn find_stall(&self, now: Instant) -> Option<(Step, bool)> {
         [Step::Sent, Step::Answered].into_iter().zip(self.misses).find_map(|(step, misses)| {
-            let misses = misses.filter(|it| it.count >= MISSED_MIN && now >= it.first + GRACE)?;
+            let misses = misses.filter(|it| it.count >= MISSED_MIN && now >= it.first + STALL_GRACE)?;
             Some((step, misses.after_grace >= MISSED_MIN))
         })
     }

@@ -18,7 +18,7 @@ const USABLE_PERCENT: usize = 80;
 pub fn find_full_blocks(connections: &[Connection], blocks: &BTreeMap<IpAddr, Ranges<u32>>) -> BTreeSet<FullBlock> {
     let mut used = HashMap::<_, usize>::new();
     for Connection { client, source, server, .. } in connections {
-        let ports = blocks.get(&client.ip()).and_then(|it| SourcePorts::of(*it.at(server.ip())));
+        let ports = blocks.get(&client.ip()).and_then(|it| SourcePorts::of(*it.value_at(server.ip())));
         if let Some(range) = ports.as_ref().and_then(|it| it.range_with(source.port())) {
             *used.entry((client.ip(), *server, range.clone())).or_default() += 1;
         }

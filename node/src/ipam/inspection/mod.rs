@@ -15,7 +15,9 @@ use holdfast_cni::Ipam;
 use serde_json::Value;
 
 use super::conflist::{Bridge, Conflist};
-use super::install::{Check, Installation, OURS, PLUGINS, ending_in, foreign_networks, read_json};
+use super::install::{
+    CONFLIST_SUFFIX, Check, Installation, PLUGINS, list_files_with_suffix, list_foreign_networks, read_json,
+};
 use super::plugins::{Plugins, Support};
 use crate::netlink::network::{Link, Network};
 use crate::netlink::socket::Netlink;
@@ -43,7 +45,7 @@ impl Default for Host {
             sysctls: "/proc/sys".into(),
             netns: "/var/run/netns".into(),
             has_ipv6_services: std::env::var("KUBERNETES_SERVICE_HOST").is_ok_and(|host| host.contains(':')),
-            links: || Network::links(&Netlink::route_reader()?),
+            links: || Network::links(&Netlink::open_route_read_only()?),
         }
     }
 }
@@ -65,7 +67,7 @@ pub struct Inspection {
 
 impl Inspector {
     pub async fn inspect(&mut self, installation: &Installation) -> Inspection {
-        let networks = match installation.wanted_networks() {
+        let networks = match installation.read_desired_networks() {
             Ok(networks) => networks,
             Err(error) => return Inspection { networks: None, problems: vec![error.to_string()] },
         };
@@ -73,25 +75,25 @@ impl Inspector {
         for (name, network) in &networks {
             let is_installed = installation.is_installed(name, network);
             let mut faults = Vec::new();
-            if installation.checks(Check::Plugins) {
+            if installation.is_check_enabled(Check::Plugins) {
                 faults.extend(self.check_plugins(&installation.bin_dir, network, is_installed).await);
             }
-            if installation.checks(Check::Uplink) {
+            if installation.is_check_enabled(Check::Uplink) {
                 faults.extend(network.bridges().filter_map(|bridge| self.check_uplink(&bridge)));
             }
             is_held_back |= !is_installed && !faults.is_empty();
             let state = if is_installed { "" } else { " is not installed" };
             problems.extend(faults.into_iter().map(|fault| format!("{name}.conflist{state}: {fault}")));
         }
-        if installation.checks(Check::Directories) {
+        if installation.is_check_enabled(Check::Directories) {
             problems.extend(check_bin_dir(&installation.bin_dir));
             problems.extend(self.check_conf_dir(&installation.conf_dir).filter(|_| !networks.is_empty()));
         }
-        if installation.checks(Check::Order) {
-            let first = networks.keys().map(|name| format!("{name}{OURS}")).min();
+        if installation.is_check_enabled(Check::Order) {
+            let first = networks.keys().map(|name| format!("{name}{CONFLIST_SUFFIX}")).min();
             problems.extend(first.and_then(|first| check_order(&installation.conf_dir, &first)));
         }
-        if installation.checks(Check::Sysctls) {
+        if installation.is_check_enabled(Check::Sysctls) {
             let bridges = networks.values().flat_map(Conflist::bridges);
             problems.extend(bridges.flat_map(|bridge| self.check_sysctls(&bridge)).collect::<BTreeSet<_>>());
         }
@@ -103,7 +105,7 @@ impl Inspector {
     async fn check_plugins(&mut self, bin_dir: &Path, network: &Conflist, is_installed: bool) -> Option<String> {
         for name in network.binaries() {
             let path = bin_dir.join(name);
-            let (support, path) = (self.plugins.ask(&path).await, path.display());
+            let (support, path) = (self.plugins.query_versions(&path).await, path.display());
             let mut selected = network.versions.iter();
             let fault = match support {
                 Support::Versions(supported) => selected.find(|(_, it)| !supported.contains(it)).map(|(field, it)| {
@@ -173,13 +175,13 @@ impl Inspector {
 
     /// The agent cannot read the runtime's settings, but it can detect Pods that no network in this directory created.
     fn check_conf_dir(&self, conf_dir: &Path) -> Option<String> {
-        if self.is_called || !foreign_networks(conf_dir).is_empty() {
+        if self.is_called || !list_foreign_networks(conf_dir).is_empty() {
             return None;
         }
         // containerd names a namespace `cni-UUID`, and CRI-O `UUID`.
         let is_of_pod = |name: &str| name.trim_start_matches("cni-").split('-').map(str::len).eq([8, 4, 4, 4, 12]);
         let age = |path: &Path| fs::metadata(path).ok()?.modified().ok()?.elapsed().ok();
-        let all = ending_in(&self.host.netns, "").ok()?;
+        let all = list_files_with_suffix(&self.host.netns, "").ok()?;
         all.iter().any(|(name, path)| is_of_pod(name) && age(path) > Some(SANDBOX_SETUP)).then(|| {
             format!(
                 "Pods run with a network that is not in {}: if the container runtime reads another directory, as \
@@ -193,7 +195,7 @@ impl Inspector {
 /// `holdfast-ipam` is of no use without a main plugin. The kubelet creates a directory that is missing.
 fn check_bin_dir(bin_dir: &Path) -> Option<String> {
     let is_foreign = |name: &str| !PLUGINS.contains(&name) && !name.starts_with('.');
-    let has_others = ending_in(bin_dir, "").ok()?.iter().any(|(name, _)| is_foreign(name));
+    let has_others = list_files_with_suffix(bin_dir, "").ok()?.iter().any(|(name, _)| is_foreign(name));
     (!has_others).then(|| {
         format!(
             "{} has no plugins but Holdfast's: if the container runtime uses another directory, as with k3s and \
@@ -212,7 +214,7 @@ fn check_order(conf_dir: &Path, ours: &str) -> Option<String> {
             "Cilium disables other networks: set cni.exclusive=false in its chart, and remove {renamed}"
         ));
     }
-    for (name, path) in foreign_networks(conf_dir).into_iter().take_while(|(name, _)| name.as_str() < ours) {
+    for (name, path) in list_foreign_networks(conf_dir).into_iter().take_while(|(name, _)| name.as_str() < ours) {
         let text = fs::read_to_string(&path).unwrap_or_default();
         let network: Value = serde_json::from_str(&text).unwrap_or_default();
         let is_multus = |plugin: &&Value| plugin["type"].as_str().is_some_and(|it| it.starts_with("multus"));

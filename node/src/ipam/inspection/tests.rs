@@ -88,7 +88,7 @@ impl Node {
     async fn expect(&mut self, expected: &[&str]) {
         let Inspection { networks, problems } = self.inspector.inspect(&self.installation).await;
         if let Some(networks) = networks {
-            self.installation.put_networks(&networks).expect("writes");
+            self.installation.install_networks(&networks).expect("writes");
         }
         let are_alike = problems.iter().zip(expected).all(|(problem, part)| problem.contains(part));
         assert!(are_alike && problems.len() == expected.len(), "{problems:#?} are not {expected:#?}");
@@ -188,7 +188,7 @@ async fn a_chained_plugin_stays_and_a_removed_one_goes() {
     node.write("wanted/10-pods.conflist", &shorter.to_string());
     node.expect(&[]).await;
     assert_eq!(list_types(), "bridge mesh");
-    node.installation.put_networks(&BTreeMap::new()).expect("removes");
+    node.installation.install_networks(&BTreeMap::new()).expect("removes");
     assert_eq!(node.path("net.d").read_dir().expect("reads").count(), 0);
 }
 

@@ -18,22 +18,22 @@ fn with_first() -> io::Result<(TempDir, Journal, AttachmentId)> {
     let (folder, first) = (tempfile::tempdir()?, add("first", "pod"));
     let journal = open(&folder, "1")?;
     let address = Address { address: "10.0.0.2/24".parse().expect("is one"), gateway: [10, 0, 0, 1].into() };
-    journal.begin(&first).record(vec![address], "pod")?;
+    journal.begin_add(&first).record_response(vec![address], "pod")?;
     Ok((folder, journal, first.id))
 }
 
 #[test]
 fn attachments_are_reported_before_releases() -> io::Result<()> {
     let (folder, journal, first) = with_first()?;
-    assert_eq!(journal.end_vanished()?, []);
+    assert_eq!(journal.end_vanished_sandboxes()?, []);
     let (journal, second) = (open(&folder, "2")?, add("second", "pod"));
-    assert_eq!(journal.end_vanished()?, std::slice::from_ref(&first));
-    assert!(journal.begin(&add("other", "next pod")).inherit()?.is_none());
-    assert!(journal.begin(&second).inherit()?.is_some());
+    assert_eq!(journal.end_vanished_sandboxes()?, std::slice::from_ref(&first));
+    assert!(journal.begin_add(&add("other", "next pod")).reuse_addresses()?.is_none());
+    assert!(journal.begin_add(&second).reuse_addresses()?.is_some());
     let journal = open(&folder, "2")?;
-    assert_eq!(journal.give_up(9)?, []);
-    journal.confirm(&second.id)?;
-    assert_eq!(journal.give_up(9)?, [first]);
+    assert_eq!(journal.remove_ended_records(9)?, []);
+    journal.mark_recorded(&second.id)?;
+    assert_eq!(journal.remove_ended_records(9)?, [first]);
     Ok(())
 }
 
@@ -42,21 +42,21 @@ fn addresses_are_not_reused_once_their_release_may_be_reported() -> io::Result<(
     let (folder, journal, first) = with_first()?;
     let listed = journal.directory.records()?;
     journal.directory.end(&first)?;
-    assert_eq!(journal.give_up(9)?, [first]);
+    assert_eq!(journal.remove_ended_records(9)?, [first]);
     let journal = open(&folder, "1")?;
-    journal.compare(journal.recorded(), listed)?;
-    assert!(journal.begin(&add("second", "pod")).inherit()?.is_none());
+    journal.merge_ledger_list(journal.recorded_ids(), listed)?;
+    assert!(journal.begin_add(&add("second", "pod")).reuse_addresses()?.is_none());
     Ok(())
 }
 
 #[test]
 fn a_release_waits_for_the_add_of_its_container() -> io::Result<()> {
     let ((_folder, journal, _), slow) = (with_first()?, add("slow", "another"));
-    let adding = journal.begin(&slow);
+    let adding = journal.begin_add(&slow);
     journal.directory.end(&slow.id)?;
-    assert_eq!(journal.give_up(9)?, []);
+    assert_eq!(journal.remove_ended_records(9)?, []);
     drop(adding);
-    assert_eq!(journal.give_up(9)?, [slow.id]);
+    assert_eq!(journal.remove_ended_records(9)?, [slow.id]);
     Ok(())
 }
 
@@ -64,9 +64,9 @@ fn a_release_waits_for_the_add_of_its_container() -> io::Result<()> {
 fn an_add_without_a_uid_is_recorded_with_one_and_inherits_nothing() -> io::Result<()> {
     let (_folder, journal, _) = with_first()?;
     let (second, third) = (add("second", ""), add("third", ""));
-    journal.begin(&second).record(Vec::new(), "pod")?;
+    journal.begin_add(&second).record_response(Vec::new(), "pod")?;
     assert!(journal.directory.records()?.iter().all(|record| record.add.pod.uid == "pod"));
-    assert!(journal.begin(&third).inherit()?.is_none());
+    assert!(journal.begin_add(&third).reuse_addresses()?.is_none());
     Ok(())
 }
 
@@ -74,9 +74,9 @@ fn an_add_without_a_uid_is_recorded_with_one_and_inherits_nothing() -> io::Resul
 fn an_outdated_attachment_is_detected_by_its_addresses() -> io::Result<()> {
     let (_folder, journal, first) = with_first()?;
     let mut listed = journal.directory.records()?;
-    assert_eq!(journal.outdated(&listed), []);
+    assert_eq!(journal.find_outdated(&listed), []);
     listed[0].addresses[0].address = "10.0.0.3/24".parse().expect("is one");
-    assert_eq!(journal.outdated(&listed), [first]);
+    assert_eq!(journal.find_outdated(&listed), [first]);
     Ok(())
 }
 
@@ -86,10 +86,10 @@ fn journal_and_ledger_restore_each_others_lost_records() -> io::Result<()> {
     let listed = journal.directory.records()?;
     fs::write(journal.directory.journal().join(first.to_string()), "{\"torn")?;
     let journal = open(&folder, "1")?;
-    journal.compare(journal.recorded(), listed)?;
-    assert_eq!(journal.recorded(), [first].into());
-    journal.compare(journal.recorded(), Vec::new())?;
-    assert_eq!(journal.untold()?.len(), 1);
-    assert!(journal.begin(&add("second", "pod")).inherit()?.is_none());
+    journal.merge_ledger_list(journal.recorded_ids(), listed)?;
+    assert_eq!(journal.recorded_ids(), [first].into());
+    journal.merge_ledger_list(journal.recorded_ids(), Vec::new())?;
+    assert_eq!(journal.unreported_records()?.len(), 1);
+    assert!(journal.begin_add(&add("second", "pod")).reuse_addresses()?.is_none());
     Ok(())
 }

@@ -17,7 +17,7 @@ const NOISE: [&str; 5] = [
     "\"",
 ];
 
-fn expression(expression: &Expressions) -> String {
+fn format_expression(expression: &Expressions) -> String {
     if let Expressions::Other { expression_type, attributes } = expression {
         let attributes = attributes.iter().map(|attribute| {
             let mut value = vec![0; attribute.value_len()];
@@ -54,7 +54,7 @@ impl fmt::Display for Table {
                     other => panic!("{other:?} is no expression"),
                 });
                 let expressions = attributes.filter_map(|it| match it {
-                    ExpressionAttribute::Data(data) => Some(expression(data)),
+                    ExpressionAttribute::Data(data) => Some(format_expression(data)),
                     _ => None,
                 });
                 writeln!(f, "    {}", expressions.collect::<Vec<_>>().join(" "))?;

@@ -1,6 +1,6 @@
 //! nftables over netlink. The constants are from Linux's `include/uapi/linux/netfilter/nf_tables.h`.
 //!
-//! A [`Table`] is the desired state, [`Present`] is the kernel's, and a [`Transaction`] reconciles them atomically.
+//! A [`Table`] is the desired state, [`KernelTable`] is the kernel's, and a [`Transaction`] reconciles them atomically.
 
 mod encoding;
 #[cfg(test)]
@@ -10,7 +10,9 @@ mod rule;
 mod table;
 mod transaction;
 
-pub use present::{Count, Present, counters, expiries, has_reverse_path_filter, look_up, recognises};
+pub use present::{
+    Count, KernelTable, has_reverse_path_filter, is_parsable, look_up_elements, read_counters, read_expiries,
+};
 pub use rule::{Field, Rule};
 pub use table::{Hook, SetKind, Table, TableId, Value};
 pub use transaction::Transaction;

@@ -11,10 +11,10 @@ use netlink_packet_netfilter::nftables::{
 };
 
 use super::encoding;
-use super::rule::{Rule, set_name};
+use super::rule::{Rule, family_set_name};
 use super::table::{Elements, Hook, TableId, Value};
 use crate::netlink::ip::{Family, from_octets};
-use crate::netlink::socket::{Attributes, Netlink, Requests, or_missing};
+use crate::netlink::socket::{Attributes, Netlink, Requests, ignore_not_found};
 
 const NFTA_CHAIN_TABLE: u16 = 1;
 const NFTA_CHAIN_NAME: u16 = 3;
@@ -46,7 +46,7 @@ const NFTA_VERDICT_CHAIN: u16 = 2;
 
 /// The sets and chains of a table in the kernel. Empty if the table does not exist.
 #[derive(Default)]
-pub struct Present {
+pub struct KernelTable {
     pub(super) sets: BTreeMap<String, Elements>,
     /// The comment of each chain, and those of its rules.
     pub(super) chains: BTreeMap<String, (Option<String>, Vec<String>)>,
@@ -58,32 +58,34 @@ pub struct Count {
     pub bytes: u64,
 }
 
-impl Present {
-    pub fn read(netlink: &Netlink, table: TableId) -> io::Result<Present> {
-        let mut present = Present::default();
+impl KernelTable {
+    pub fn read(netlink: &Netlink, table: TableId) -> io::Result<KernelTable> {
+        let mut present = KernelTable::default();
         let chains = table.message(NfTablesMessage::GetChain(ChainMessage { attributes: Vec::new() }));
         present.chains.extend(netlink.dump("listing chains", chains, |payload| {
-            let chain = Attributes::of_netfilter(payload);
-            let name = chain.text(NFTA_CHAIN_NAME).filter(|_| chain.text(NFTA_CHAIN_TABLE) == Some(table.name()))?;
-            Some((name, (hook(chain), Vec::new())))
+            let chain = Attributes::from_netfilter(payload);
+            let name = chain
+                .get_string(NFTA_CHAIN_NAME)
+                .filter(|_| chain.get_string(NFTA_CHAIN_TABLE) == Some(table.name()))?;
+            Some((name, (parse_hook_comment(chain), Vec::new())))
         })?);
-        for (chain, digest) in rules(netlink, table, |rule| Some(comment(rule, NFTA_RULE_USERDATA)))? {
+        for (chain, digest) in dump_rules(netlink, table, |rule| Some(parse_comment(rule, NFTA_RULE_USERDATA)))? {
             present.chains.entry(chain).or_default().1.push(digest.unwrap_or_default());
         }
         let sets = NfTablesMessage::GetSet(SetMessage { attributes: vec![SetAttribute::Table(table.name())] });
         let name = |payload: &[u8]| {
-            let set = Attributes::of_netfilter(payload);
-            let flags = set.array(NFTA_SET_FLAGS).map_or(0, u32::from_be_bytes);
-            Some((set.text(NFTA_SET_NAME)?, flags & NFT_SET_EVAL != 0))
+            let set = Attributes::from_netfilter(payload);
+            let flags = set.get_array(NFTA_SET_FLAGS).map_or(0, u32::from_be_bytes);
+            Some((set.get_string(NFTA_SET_NAME)?, flags & NFT_SET_EVAL != 0))
         };
         // An anonymous set belongs to another program's rule, and is removed with it.
-        let names = or_missing(netlink.dump("listing sets", table.message(sets), name))?;
+        let names = ignore_not_found(netlink.dump("listing sets", table.message(sets), name))?;
         for (set, is_dynamic) in names.into_iter().filter(|(name, _)| !name.starts_with("__")) {
             if is_dynamic {
                 present.sets.insert(set, Elements::new());
                 continue;
             }
-            let all = elements(netlink, table, &set, element)?;
+            let all = dump_elements(netlink, table, &set, parse_element)?;
             // Where one interval ends and the next begins, the start counts.
             let (mut elements, starts): (Elements, Elements) = all.into_iter().partition(|(_, it)| *it == Value::End);
             elements.extend(starts);
@@ -97,8 +99,9 @@ impl Present {
     }
 
     /// The elements of a set, of both families.
-    pub fn addresses(&self, set: &str) -> impl Iterator<Item = (IpAddr, &Value)> {
-        let elements = Family::BOTH.map(|family| self.sets.get(&set_name(set, family))).into_iter().flatten().flatten();
+    pub fn set_elements(&self, set: &str) -> impl Iterator<Item = (IpAddr, &Value)> {
+        let elements =
+            Family::BOTH.map(|family| self.sets.get(&family_set_name(set, family))).into_iter().flatten().flatten();
         elements.filter_map(|(key, value)| Some((from_octets(key)?, value)))
     }
 
@@ -111,7 +114,7 @@ impl Present {
     }
 
     /// Keeps only the sets and chains of some names, for a table with several writers.
-    pub fn only(mut self, is_kept: impl Fn(&str) -> bool) -> Present {
+    pub fn filter_by_name(mut self, is_kept: impl Fn(&str) -> bool) -> KernelTable {
         self.sets.retain(|name, _| is_kept(name));
         self.chains.retain(|name, _| is_kept(name));
         self
@@ -120,14 +123,14 @@ impl Present {
 
 /// The comment that names a chain's hook, unless the kernel has detached the chain from its link. Some kernels keep
 /// such a chain when the link is deleted, and do not attach it to the next link of that name.
-fn hook(chain: Attributes) -> Option<String> {
-    let link = chain.get(NFTA_CHAIN_HOOK).and_then(|hook| hook.text(NFTA_HOOK_DEV)).unwrap_or_default();
+fn parse_hook_comment(chain: Attributes) -> Option<String> {
+    let link = chain.get(NFTA_CHAIN_HOOK).and_then(|hook| hook.get_string(NFTA_HOOK_DEV)).unwrap_or_default();
     let is_true = |comment: &String| !comment.starts_with("Egress") || *comment == Hook::Egress(link).comment();
-    comment(chain, NFTA_CHAIN_USERDATA).filter(is_true)
+    parse_comment(chain, NFTA_CHAIN_USERDATA).filter(is_true)
 }
 
 /// Returns the numbers that are in a dynamic set, each with its remaining time. Does not wait for transactions.
-pub fn look_up(
+pub fn look_up_elements(
     netlink: &Netlink,
     table: TableId,
     set: &str,
@@ -136,30 +139,35 @@ pub fn look_up(
     // A dump may show elements that a rule has deleted.
     let (mut requests, mut found) = (Requests::default(), BTreeMap::new());
     for number in numbers {
-        let key = encoding::list(table, set, &[encoding::element(&number.to_ne_bytes(), &Value::None)]);
+        let key = encoding::element_list_message(
+            table,
+            set,
+            &[encoding::encode_element(&number.to_ne_bytes(), &Value::None)],
+        );
         requests.push("reading an element", 0, table.message(NfTablesMessage::GetSetElement(key)));
     }
     let read = |payload: &[u8]| {
-        let (_, element) = Attributes::of_netfilter(payload).get(NFTA_SET_ELEM_LIST_ELEMENTS)?.all().next()?;
-        let number = u32::from_ne_bytes(element.get(NFTA_SET_ELEM_KEY)?.array(NFTA_DATA_VALUE)?);
-        let left = element.array(NFTA_SET_ELEM_EXPIRATION).map(u64::from_be_bytes);
+        let (_, element) = Attributes::from_netfilter(payload).get(NFTA_SET_ELEM_LIST_ELEMENTS)?.entries().next()?;
+        let number = u32::from_ne_bytes(element.get(NFTA_SET_ELEM_KEY)?.get_array(NFTA_DATA_VALUE)?);
+        let left = element.get_array(NFTA_SET_ELEM_EXPIRATION).map(u64::from_be_bytes);
         Some((number, left.map_or(Duration::MAX, Duration::from_millis)))
     };
-    or_missing(netlink.send(&requests, |payload| found.extend(read(payload))))?;
+    ignore_not_found(netlink.send(&requests, |payload| found.extend(read(payload))))?;
     Ok(found)
 }
 
 /// The addresses in a dynamic set, of both families, each with the time until it expires.
-pub fn expiries(netlink: &Netlink, table: TableId, set: &str) -> io::Result<BTreeMap<IpAddr, Duration>> {
+pub fn read_expiries(netlink: &Netlink, table: TableId, set: &str) -> io::Result<BTreeMap<IpAddr, Duration>> {
     let read = |it: Attributes| {
-        let left = u64::from_be_bytes(it.array(NFTA_SET_ELEM_EXPIRATION)?);
-        Some((from_octets(&element(it)?.0)?, Duration::from_millis(left)))
+        let left = u64::from_be_bytes(it.get_array(NFTA_SET_ELEM_EXPIRATION)?);
+        Some((from_octets(&parse_element(it)?.0)?, Duration::from_millis(left)))
     };
-    let [four, six] = Family::BOTH.map(|family| or_missing(elements(netlink, table, &set_name(set, family), read)));
+    let [four, six] =
+        Family::BOTH.map(|family| ignore_not_found(dump_elements(netlink, table, &family_set_name(set, family), read)));
     Ok(four?.into_iter().chain(six?).collect())
 }
 
-fn elements<T>(
+fn dump_elements<T>(
     netlink: &Netlink,
     table: TableId,
     set: &str,
@@ -168,8 +176,8 @@ fn elements<T>(
     let attributes = vec![SetElementList::Table(table.name()), SetElementList::Set(set.to_owned())];
     let message = table.message(NfTablesMessage::GetSetElement(SetElementMessage { attributes }));
     let parts = netlink.dump("listing elements", message, |payload| {
-        let list = Attributes::of_netfilter(payload).get(NFTA_SET_ELEM_LIST_ELEMENTS)?;
-        Some(list.all().filter_map(|(_, it)| read(it)).collect::<Vec<_>>())
+        let list = Attributes::from_netfilter(payload).get(NFTA_SET_ELEM_LIST_ELEMENTS)?;
+        Some(list.entries().filter_map(|(_, it)| read(it)).collect::<Vec<_>>())
     })?;
     Ok(parts.into_iter().flatten().collect())
 }
@@ -177,21 +185,21 @@ fn elements<T>(
 /// Whether a table has a strict reverse path filter: a rule with `fib saddr . iif`.
 pub fn has_reverse_path_filter(netlink: &Netlink, table: TableId) -> io::Result<bool> {
     let strict = NFTA_FIB_F_SADDR | NFTA_FIB_F_IIF;
-    let flags = |rule: Attributes| expression(rule, "fib")?.array(NFTA_FIB_FLAGS).map(u32::from_be_bytes);
-    Ok(rules(netlink, table, flags)?.iter().any(|(_, flags)| flags & strict == strict))
+    let flags = |rule: Attributes| find_expression(rule, "fib")?.get_array(NFTA_FIB_FLAGS).map(u32::from_be_bytes);
+    Ok(dump_rules(netlink, table, flags)?.iter().any(|(_, flags)| flags & strict == strict))
 }
 
 /// The attributes of a rule's first expression of this name.
-fn expression<'a>(rule: Attributes<'a>, name: &str) -> Option<Attributes<'a>> {
-    let mut expressions = rule.get(NFTA_RULE_EXPRESSIONS)?.all().map(|(_, it)| it);
-    expressions.find(|it| it.text(NFTA_EXPR_NAME).is_some_and(|found| found == name))?.get(NFTA_EXPR_DATA)
+fn find_expression<'a>(rule: Attributes<'a>, name: &str) -> Option<Attributes<'a>> {
+    let mut expressions = rule.get(NFTA_RULE_EXPRESSIONS)?.entries().map(|(_, it)| it);
+    expressions.find(|it| it.get_string(NFTA_EXPR_NAME).is_some_and(|found| found == name))?.get(NFTA_EXPR_DATA)
 }
 
 /// The counters of each chain that has any, in the order of its rules.
-pub fn counters(netlink: &Netlink, table: TableId) -> io::Result<BTreeMap<String, Vec<Count>>> {
-    let counted = rules(netlink, table, |rule| {
-        let counter = expression(rule, "counter")?;
-        let number = |kind| counter.array(kind).map(u64::from_be_bytes);
+pub fn read_counters(netlink: &Netlink, table: TableId) -> io::Result<BTreeMap<String, Vec<Count>>> {
+    let counted = dump_rules(netlink, table, |rule| {
+        let counter = find_expression(rule, "counter")?;
+        let number = |kind| counter.get_array(kind).map(u64::from_be_bytes);
         Some(Count { packets: number(NFTA_COUNTER_PACKETS)?, bytes: number(NFTA_COUNTER_BYTES)? })
     });
     let mut by_chain = BTreeMap::<_, Vec<_>>::new();
@@ -199,46 +207,55 @@ pub fn counters(netlink: &Netlink, table: TableId) -> io::Result<BTreeMap<String
     Ok(by_chain)
 }
 
-fn rules<T>(netlink: &Netlink, table: TableId, read: impl Fn(Attributes) -> Option<T>) -> io::Result<Vec<(String, T)>> {
+fn dump_rules<T>(
+    netlink: &Netlink,
+    table: TableId,
+    read: impl Fn(Attributes) -> Option<T>,
+) -> io::Result<Vec<(String, T)>> {
     let message = NfTablesMessage::GetRule(RuleMessage { attributes: vec![RuleAttribute::Table(table.name())] });
     netlink.dump("listing rules", table.message(message), |payload| {
-        let rule = Attributes::of_netfilter(payload);
-        rule.text(NFTA_RULE_CHAIN).zip(read(rule))
+        let rule = Attributes::from_netfilter(payload);
+        rule.get_string(NFTA_RULE_CHAIN).zip(read(rule))
     })
 }
 
 /// Whether an object can be read as a chain, a rule with a counter, or a set's element. Each is tried.
-pub fn recognises(object: Attributes) -> bool {
-    [hook(object).is_some(), expression(object, "counter").is_some(), element(object).is_some()].contains(&true)
+pub fn is_parsable(object: Attributes) -> bool {
+    [
+        parse_hook_comment(object).is_some(),
+        find_expression(object, "counter").is_some(),
+        parse_element(object).is_some(),
+    ]
+    .contains(&true)
 }
 
-fn element(element: Attributes) -> Option<(Vec<u8>, Value)> {
+fn parse_element(element: Attributes) -> Option<(Vec<u8>, Value)> {
     let value = if let Some(data) = element.get(NFTA_SET_ELEM_DATA) {
         match data.get(NFTA_DATA_VERDICT) {
-            Some(verdict) => Value::Goto(verdict.text(NFTA_VERDICT_CHAIN).unwrap_or_default()),
+            Some(verdict) => Value::Goto(verdict.get_string(NFTA_VERDICT_CHAIN).unwrap_or_default()),
             None => Value::Data(data.get(NFTA_DATA_VALUE)?.0.to_vec()),
         }
-    } else if element.array(NFTA_SET_ELEM_FLAGS) == Some(1u32.to_be_bytes()) {
+    } else if element.get_array(NFTA_SET_ELEM_FLAGS) == Some(1u32.to_be_bytes()) {
         Value::End
     } else {
-        comment(element, NFTA_SET_ELEM_USERDATA).map_or(Value::None, Value::Comment)
+        parse_comment(element, NFTA_SET_ELEM_USERDATA).map_or(Value::None, Value::Comment)
     };
     Some((element.get(NFTA_SET_ELEM_KEY)?.get(NFTA_DATA_VALUE)?.0.to_vec(), value))
 }
 
 /// A comment is user data of the type 0, with its length and its text.
-fn comment(object: Attributes, kind: u16) -> Option<String> {
+fn parse_comment(object: Attributes, kind: u16) -> Option<String> {
     let [0, _, text @ .., 0] = object.get(kind)?.0 else { return None };
     String::from_utf8(text.to_vec()).ok()
 }
 
 #[test]
 fn a_chain_without_its_link_has_no_hook() {
-    use crate::netlink::socket::{attribute, encoded, nested};
+    use crate::netlink::socket::{attribute, encode_attributes, nested_attribute};
     let of_link = |link: Option<&str>| {
         let device: Vec<_> = link.map(|name| attribute(NFTA_HOOK_DEV, name)).into_iter().collect();
         let comment = attribute(NFTA_CHAIN_USERDATA, *b"\0\x0dEgress(eth0)\0");
-        hook(Attributes(&encoded(&[nested(NFTA_CHAIN_HOOK, &device), comment])))
+        parse_hook_comment(Attributes(&encode_attributes(&[nested_attribute(NFTA_CHAIN_HOOK, &device), comment])))
     };
     assert_eq!([Some("eth0"), Some("eth1"), None].map(of_link), [Some("Egress(eth0)".to_owned()), None, None]);
 }

@@ -11,7 +11,7 @@ use netlink_packet_netfilter::nftables::{
 };
 
 use crate::netlink::ip::{Family, Mac, octets};
-use crate::netlink::socket::{attribute, encoded, nested};
+use crate::netlink::socket::{attribute, encode_attributes, nested_attribute};
 
 const REGISTER: Register = Register::Reg1;
 /// [`REGISTER`] as a plain number.
@@ -33,13 +33,13 @@ pub enum Field {
     Source,
     Destination,
     /// `ct original ip saddr`: the connection's initiator.
-    Initiator,
+    OriginalSource,
     /// `ct original ip daddr`: the destination before DNAT.
-    Asked,
+    OriginalDestination,
     /// `ct reply ip daddr`: the source that the other end sees.
-    Translated,
+    ReplyDestination,
     /// `ct reply ip saddr`: the destination after DNAT.
-    Server,
+    ReplySource,
     /// `ip saddr . ip daddr . th dport`.
     Flow,
     /// `ct state`, `ct status` and `ct direction`.
@@ -66,16 +66,16 @@ pub(super) fn timeout_millis(time: Duration) -> u64 {
 }
 
 /// Each set of addresses exists once for each family.
-pub(super) fn set_name(name: &str, family: Family) -> String {
+pub(super) fn family_set_name(name: &str, family: Family) -> String {
     format!("{name}{}", family.pick(4, 6))
 }
 
-pub(super) fn verdict(code: Verdict, chain: Option<&str>) -> DataAttribute {
+pub(super) fn verdict_data(code: Verdict, chain: Option<&str>) -> DataAttribute {
     let chain = chain.map(|chain| VerdictAttribute::Chain(chain.to_owned()));
     DataAttribute::Verdict([VerdictAttribute::Code(code)].into_iter().chain(chain).collect())
 }
 
-fn number(kind: u16, value: u32) -> DefaultNla {
+fn u32_attribute(kind: u16, value: u32) -> DefaultNla {
     attribute(kind, value.to_be_bytes())
 }
 
@@ -95,14 +95,14 @@ impl Rule {
 
     fn ether_type(family: Family, ether_type: u16) -> Rule {
         let rule = Rule { family: Some(family), expressions: Vec::new() };
-        rule.is(Field::Meta(MetaKey::EtherTypeProtocol), ether_type.to_be_bytes())
+        rule.equals(Field::Meta(MetaKey::EtherTypeProtocol), ether_type.to_be_bytes())
     }
 
-    pub fn is(self, field: Field, value: impl Into<Vec<u8>>) -> Rule {
+    pub fn equals(self, field: Field, value: impl Into<Vec<u8>>) -> Rule {
         self.load(field).compare(Operator::Equal, value)
     }
 
-    pub fn differs(self, field: Field, value: impl Into<Vec<u8>>) -> Rule {
+    pub fn not_equals(self, field: Field, value: impl Into<Vec<u8>>) -> Rule {
         self.load(field).compare(Operator::NotEqual, value)
     }
 
@@ -113,28 +113,28 @@ impl Rule {
     }
 
     pub fn has_none_of<const N: usize>(self, field: Field, bits: [u8; N]) -> Rule {
-        self.load(field).bits(bits, [0; N]).compare(Operator::Equal, [0; N])
+        self.load(field).bitwise(bits, [0; N]).compare(Operator::Equal, [0; N])
     }
 
     pub fn has_any_of<const N: usize>(self, field: Field, bits: [u8; N]) -> Rule {
-        self.load(field).bits(bits, [0; N]).compare(Operator::NotEqual, [0; N])
+        self.load(field).bitwise(bits, [0; N]).compare(Operator::NotEqual, [0; N])
     }
 
     /// `FIELD & MASK == VALUE`.
     pub fn has_bits(self, field: Field, mask: u32, value: u32) -> Rule {
-        self.load(field).bits(mask.to_ne_bytes(), [0; 4]).compare(Operator::Equal, value.to_ne_bytes())
+        self.load(field).bitwise(mask.to_ne_bytes(), [0; 4]).compare(Operator::Equal, value.to_ne_bytes())
     }
 
-    pub fn within(self, field: Field, set: &str) -> Rule {
+    pub fn in_set(self, field: Field, set: &str) -> Rule {
         self.load(field).look_up(set, Lookup::Flags(0))
     }
 
-    pub fn outside(self, field: Field, set: &str) -> Rule {
+    pub fn not_in_set(self, field: Field, set: &str) -> Rule {
         self.load(field).look_up(set, Lookup::Flags(1))
     }
 
     /// `update @SET { FIELD timeout TIME }`. The kernel does this without a transaction.
-    pub fn insert(self, field: Field, set: &str, timeout: Option<Duration>) -> Rule {
+    pub fn add_to_set(self, field: Field, set: &str, timeout: Option<Duration>) -> Rule {
         let timeout = timeout.map(|time| attribute(6, timeout_millis(time).to_be_bytes()));
         self.load(field).dynset(NFT_DYNSET_OP_UPDATE, set, timeout)
     }
@@ -143,50 +143,53 @@ impl Rule {
     pub fn exceeds_meter(self, field: Field, set: &str, per_hour: u32, burst: u32) -> Rule {
         let (rate, hour) = (attribute(1, u64::from(per_hour).to_be_bytes()), attribute(2, 3_600u64.to_be_bytes()));
         // The last two mean "packets" and "over".
-        let limit = nested(2, &[rate, hour, number(3, burst), number(4, 0), number(5, 1)]);
+        let limit =
+            nested_attribute(2, &[rate, hour, u32_attribute(3, burst), u32_attribute(4, 0), u32_attribute(5, 1)]);
         // An element expires once its bucket is full again.
         let timeout = timeout_millis(Duration::from_hours(1) * burst / per_hour);
-        let options = [attribute(6, timeout.to_be_bytes()), nested(7, &[attribute(1, "limit\0"), limit])];
+        let options = [attribute(6, timeout.to_be_bytes()), nested_attribute(7, &[attribute(1, "limit\0"), limit])];
         self.load(field).dynset(NFT_DYNSET_OP_UPDATE, set, options)
     }
 
     /// `delete @SET { FIELD }`.
-    pub fn remove(self, field: Field, set: &str) -> Rule {
+    pub fn delete_from_set(self, field: Field, set: &str) -> Rule {
         self.load(field).dynset(NFT_DYNSET_OP_DELETE, set, None)
     }
 
     pub fn l4proto(self, protocol: u8) -> Rule {
-        self.is(Field::Meta(MetaKey::L4Proto), [protocol])
+        self.equals(Field::Meta(MetaKey::L4Proto), [protocol])
     }
 
     pub fn iifname(self, name: &str) -> Rule {
-        self.is(Field::Meta(MetaKey::Iifname), format!("{name}\0"))
+        self.equals(Field::Meta(MetaKey::Iifname), format!("{name}\0"))
     }
 
     pub fn oifname(self, name: &str) -> Rule {
-        self.is(Field::Meta(MetaKey::Oifname), format!("{name}\0"))
+        self.equals(Field::Meta(MetaKey::Oifname), format!("{name}\0"))
     }
 
     pub fn oif(self, index: u32) -> Rule {
-        self.is(Field::Meta(MetaKey::Oif), index.to_ne_bytes())
+        self.equals(Field::Meta(MetaKey::Oif), index.to_ne_bytes())
     }
 
     pub fn has_mark(self, mask: u32, value: u32) -> Rule {
         self.has_bits(Field::Meta(MetaKey::Mark), mask, value)
     }
 
-    pub fn lacks_mark(self, mask: u32, value: u32) -> Rule {
-        let masked = self.load(Field::Meta(MetaKey::Mark)).bits(mask.to_ne_bytes(), [0; 4]);
+    pub fn has_other_mark(self, mask: u32, value: u32) -> Rule {
+        let masked = self.load(Field::Meta(MetaKey::Mark)).bitwise(mask.to_ne_bytes(), [0; 4]);
         masked.compare(Operator::NotEqual, value.to_ne_bytes())
     }
 
     pub fn set_mark(self, mask: u32, value: u32) -> Rule {
-        self.load(Field::Meta(MetaKey::Mark)).bits((!mask).to_ne_bytes(), value.to_ne_bytes()).store(MetaKey::Mark)
+        self.load(Field::Meta(MetaKey::Mark))
+            .bitwise((!mask).to_ne_bytes(), value.to_ne_bytes())
+            .store_meta(MetaKey::Mark)
     }
 
     /// `meta pkttype set host`.
-    pub fn set_for_host(self) -> Rule {
-        self.immediate(REGISTER, DataAttribute::Value(vec![0])).store(MetaKey::PacketType)
+    pub fn set_pkttype_host(self) -> Rule {
+        self.immediate(REGISTER, DataAttribute::Value(vec![0])).store_meta(MetaKey::PacketType)
     }
 
     /// `ether daddr set FIELD map @MAP`.
@@ -195,7 +198,7 @@ impl Rule {
     }
 
     /// `ether daddr set MAC`.
-    pub fn send_to(self, mac: Mac) -> Rule {
+    pub fn set_ether_daddr(self, mac: Mac) -> Rule {
         self.immediate(REGISTER, DataAttribute::Value(mac.into())).store_destination_mac()
     }
 
@@ -203,50 +206,61 @@ impl Rule {
     pub fn set_icmp_source(self, address: IpAddr) -> Rule {
         let family = self.family();
         // The base, offset, length and register; and the checksum's type and offset, or its flag "pseudo-header".
-        let mut store =
-            vec![number(2, 1), number(3, family.pick(12, 8)), number(4, family.width()), number(5, NFT_REG_1)];
-        store.extend(family.pick(vec![number(6, 1), number(7, 10)], vec![number(8, 1)]));
-        self.immediate(REGISTER, DataAttribute::Value(octets(address))).other("payload", store)
+        let mut store = vec![
+            u32_attribute(2, 1),
+            u32_attribute(3, family.pick(12, 8)),
+            u32_attribute(4, family.address_len()),
+            u32_attribute(5, NFT_REG_1),
+        ];
+        store.extend(family.pick(vec![u32_attribute(6, 1), u32_attribute(7, 10)], vec![u32_attribute(8, 1)]));
+        self.immediate(REGISTER, DataAttribute::Value(octets(address))).push_raw("payload", store)
     }
 
     /// `tcp option maxseg size set SIZE`, which never raises it.
-    pub fn clamp_segment(self, size: u16) -> Rule {
+    pub fn clamp_mss(self, size: u16) -> Rule {
         // The option's type, the offset and length in it, "an option of TCP", and the register.
-        let option = vec![attribute(2, [2]), number(3, 2), number(4, 2), number(6, 1), number(7, NFT_REG_1)];
-        self.immediate(REGISTER, DataAttribute::Value(size.to_be_bytes().into())).other("exthdr", option)
+        let option = vec![
+            attribute(2, [2]),
+            u32_attribute(3, 2),
+            u32_attribute(4, 2),
+            u32_attribute(6, 1),
+            u32_attribute(7, NFT_REG_1),
+        ];
+        self.immediate(REGISTER, DataAttribute::Value(size.to_be_bytes().into())).push_raw("exthdr", option)
     }
 
     /// `snat to ADDRESS:PORTS`.
     pub fn snat(self, address: IpAddr, ports: Option<&RangeInclusive<u16>>) -> Rule {
         // The type, the family, and the registers of the address and of the two ports.
-        let mut nat = vec![number(1, 0), number(2, self.family().pick(2, 10)), number(3, NFT_REG_1)];
+        let mut nat =
+            vec![u32_attribute(1, 0), u32_attribute(2, self.family().pick(2, 10)), u32_attribute(3, NFT_REG_1)];
         let mut rule = self.immediate(REGISTER, DataAttribute::Value(octets(address)));
         if let Some(ports) = ports {
-            nat.extend([number(5, 2), number(6, 3)]);
+            nat.extend([u32_attribute(5, 2), u32_attribute(6, 3)]);
             for (register, port) in [(Register::Reg2, ports.start()), (Register::Reg3, ports.end())] {
                 rule = rule.immediate(register, DataAttribute::Value(port.to_be_bytes().into()));
             }
         }
-        rule.other("nat", nat)
+        rule.push_raw("nat", nat)
     }
 
-    pub fn reset(self) -> Rule {
-        self.other("reject", vec![number(1, 1)])
+    pub fn reject_with_tcp_reset(self) -> Rule {
+        self.push_raw("reject", vec![u32_attribute(1, 1)])
     }
 
     /// `limit rate over RATE bytes/second burst BURST bytes`.
-    pub fn exceeds(self, rate: u64, burst: u32) -> Rule {
+    pub fn exceeds_rate(self, rate: u64, burst: u32) -> Rule {
         let (rate, second) = (attribute(1, rate.to_be_bytes()), attribute(2, 1u64.to_be_bytes()));
         // The last two mean "bytes" and "over".
-        self.other("limit", vec![rate, second, number(3, burst), number(4, 1), number(5, 1)])
+        self.push_raw("limit", vec![rate, second, u32_attribute(3, burst), u32_attribute(4, 1), u32_attribute(5, 1)])
     }
 
     pub fn counter(self) -> Rule {
-        self.other("counter", Vec::new())
+        self.push_raw("counter", Vec::new())
     }
 
     pub fn notrack(self) -> Rule {
-        self.other("notrack", Vec::new())
+        self.push_raw("notrack", Vec::new())
     }
 
     pub fn vmap(self, field: Field, map: &str) -> Rule {
@@ -254,28 +268,28 @@ impl Rule {
     }
 
     pub fn accept(self) -> Rule {
-        self.immediate(Register::Verdict, verdict(Verdict::Other(1), None))
+        self.immediate(Register::Verdict, verdict_data(Verdict::Other(1), None))
     }
 
     pub fn discard(self) -> Rule {
-        self.immediate(Register::Verdict, verdict(Verdict::Other(0), None))
+        self.immediate(Register::Verdict, verdict_data(Verdict::Other(0), None))
     }
 
     pub fn goto(self, chain: &str) -> Rule {
-        self.immediate(Register::Verdict, verdict(Verdict::Goto, Some(chain)))
+        self.immediate(Register::Verdict, verdict_data(Verdict::Goto, Some(chain)))
     }
 
-    pub fn back(self) -> Rule {
-        self.immediate(Register::Verdict, verdict(Verdict::Return, None))
+    pub fn return_to_caller(self) -> Rule {
+        self.immediate(Register::Verdict, verdict_data(Verdict::Return, None))
     }
 
     pub fn jump(self, chain: &str) -> Rule {
-        self.immediate(Register::Verdict, verdict(Verdict::Jump, Some(chain)))
+        self.immediate(Register::Verdict, verdict_data(Verdict::Jump, Some(chain)))
     }
 
     /// The rule's comment in the kernel. Rules are compared by it, because the kernel dumps them in another form.
     pub(super) fn digest(&self) -> String {
-        format!("{:016x}", xxhash_rust::xxh3::xxh3_64(&encoded(&self.expressions)))
+        format!("{:016x}", xxhash_rust::xxh3::xxh3_64(&encode_attributes(&self.expressions)))
     }
 
     fn family(&self) -> Family {
@@ -290,44 +304,48 @@ impl Rule {
         let payload = |base, offset, length| payload_to(REGISTER, base, offset, length);
         // The register, a key of `enum nft_ct_keys`, and the direction.
         let ct = |key, direction: Option<u8>| {
-            let attributes = [number(1, NFT_REG_1), number(2, key)].into_iter();
-            other("ct", attributes.chain(direction.map(|it| attribute(3, [it]))).collect())
+            let attributes = [u32_attribute(1, NFT_REG_1), u32_attribute(2, key)].into_iter();
+            raw_expression("ct", attributes.chain(direction.map(|it| attribute(3, [it]))).collect())
         };
         let load = match field {
             Field::Meta(key) => Expressions::Meta(vec![Meta::Key(key), Meta::DestinationRegister(REGISTER)]),
             Field::Network(offset, length) => payload(1, offset, length),
             Field::Transport(offset, length) => payload(2, offset, length),
-            Field::Source => payload(1, self.family().pick(12, 8), self.family().width()),
-            Field::Destination => payload(1, self.family().pick(16, 24), self.family().width()),
-            Field::Initiator => ct(self.family().pick(19, 21), Some(0)),
-            Field::Asked => ct(self.family().pick(20, 22), Some(0)),
-            Field::Translated => ct(self.family().pick(20, 22), Some(1)),
-            Field::Server => ct(self.family().pick(19, 21), Some(1)),
+            Field::Source => payload(1, self.family().pick(12, 8), self.family().address_len()),
+            Field::Destination => payload(1, self.family().pick(16, 24), self.family().address_len()),
+            Field::OriginalSource => ct(self.family().pick(19, 21), Some(0)),
+            Field::OriginalDestination => ct(self.family().pick(20, 22), Some(0)),
+            Field::ReplyDestination => ct(self.family().pick(20, 22), Some(1)),
+            Field::ReplySource => ct(self.family().pick(19, 21), Some(1)),
             Field::Flow => {
                 let family = self.family();
-                let after = |addresses: u32| Register::from(NFT_REG32_00 + addresses * family.width() / 4);
-                let destination = payload_to(after(1), 1, family.pick(16, 24), family.width());
-                return self.load(Field::Source).then(destination).then(payload_to(after(2), 2, 2, 2));
+                let after = |addresses: u32| Register::from(NFT_REG32_00 + addresses * family.address_len() / 4);
+                let destination = payload_to(after(1), 1, family.pick(16, 24), family.address_len());
+                return self.load(Field::Source).push(destination).push(payload_to(after(2), 2, 2, 2));
             }
             Field::State => ct(0, None),
             Field::Status => ct(2, None),
-            Field::ConnectionId(other) => return self.then(ct(23, None)).bits([0xff; 4], other.to_be_bytes()),
+            Field::ConnectionId(other) => return self.push(ct(23, None)).bitwise([0xff; 4], other.to_be_bytes()),
             // nft(8) could not list a rule that looks up an immediate.
-            Field::Constant(value) => return self.load(Field::Meta(MetaKey::Mark)).bits([0; 4], value.to_ne_bytes()),
+            Field::Constant(value) => {
+                return self.load(Field::Meta(MetaKey::Mark)).bitwise([0; 4], value.to_ne_bytes());
+            }
             Field::Direction => ct(1, None),
             // The register, "the type", and "of the destination".
-            Field::DestinationType => other("fib", vec![number(1, NFT_REG_1), number(2, 3), number(3, 2)]),
+            Field::DestinationType => {
+                raw_expression("fib", vec![u32_attribute(1, NFT_REG_1), u32_attribute(2, 3), u32_attribute(3, 2)])
+            }
         };
-        self.then(load)
+        self.push(load)
     }
 
     fn compare(self, operator: Operator, value: impl Into<Vec<u8>>) -> Rule {
         let data = Cmp::Data(DataAttribute::Value(value.into()));
-        self.then(Expressions::Cmp(vec![Cmp::SourceRegister(REGISTER), Cmp::Op(operator), data]))
+        self.push(Expressions::Cmp(vec![Cmp::SourceRegister(REGISTER), Cmp::Op(operator), data]))
     }
 
-    fn bits<const N: usize>(self, and: [u8; N], xor: [u8; N]) -> Rule {
-        self.then(Expressions::Bitwise(vec![
+    fn bitwise<const N: usize>(self, and: [u8; N], xor: [u8; N]) -> Rule {
+        self.push(Expressions::Bitwise(vec![
             Bitwise::SourceRegister(REGISTER),
             Bitwise::DestinationRegister(REGISTER),
             Bitwise::Length(u32::try_from(N).expect("fits a register")),
@@ -337,43 +355,44 @@ impl Rule {
     }
 
     fn set_name(&self, set: &str) -> String {
-        self.family.map_or_else(|| set.to_owned(), |family| set_name(set, family))
+        self.family.map_or_else(|| set.to_owned(), |family| family_set_name(set, family))
     }
 
     fn look_up(self, set: &str, how: Lookup) -> Rule {
         let set = self.set_name(set);
-        self.then(Expressions::Lookup(vec![Lookup::Set(set), Lookup::SourceRegister(REGISTER), how]))
+        self.push(Expressions::Lookup(vec![Lookup::Set(set), Lookup::SourceRegister(REGISTER), how]))
     }
 
     fn dynset(self, operation: u32, set: &str, options: impl IntoIterator<Item = DefaultNla>) -> Rule {
-        let attributes = [attribute(1, self.set_name(set) + "\0"), number(3, operation), number(4, NFT_REG_1)];
-        self.other("dynset", attributes.into_iter().chain(options).collect())
+        let attributes =
+            [attribute(1, self.set_name(set) + "\0"), u32_attribute(3, operation), u32_attribute(4, NFT_REG_1)];
+        self.push_raw("dynset", attributes.into_iter().chain(options).collect())
     }
 
-    fn store(self, key: MetaKey) -> Rule {
-        self.then(Expressions::Meta(vec![Meta::Key(key), Meta::SourceRegister(REGISTER)]))
+    fn store_meta(self, key: MetaKey) -> Rule {
+        self.push(Expressions::Meta(vec![Meta::Key(key), Meta::SourceRegister(REGISTER)]))
     }
 
     fn store_destination_mac(self) -> Rule {
         let store = vec![Payload::SourceRegister(REGISTER), Payload::Base(0), Payload::Offset(0), Payload::Len(6)];
-        self.then(Expressions::Payload(store))
+        self.push(Expressions::Payload(store))
     }
 
     fn immediate(self, register: Register, data: DataAttribute) -> Rule {
-        self.then(Expressions::Immediate(vec![Immediate::DestinationRegister(register), Immediate::Data(data)]))
+        self.push(Expressions::Immediate(vec![Immediate::DestinationRegister(register), Immediate::Data(data)]))
     }
 
-    fn other(self, name: &str, attributes: Vec<DefaultNla>) -> Rule {
-        self.then(other(name, attributes))
+    fn push_raw(self, name: &str, attributes: Vec<DefaultNla>) -> Rule {
+        self.push(raw_expression(name, attributes))
     }
 
-    fn then(mut self, expression: Expressions) -> Rule {
+    fn push(mut self, expression: Expressions) -> Rule {
         self.expressions.push(expression.into());
         self
     }
 }
 
 /// An expression that the netlink crate has no type for.
-fn other(name: &str, attributes: Vec<DefaultNla>) -> Expressions {
+fn raw_expression(name: &str, attributes: Vec<DefaultNla>) -> Expressions {
     Expressions::Other { expression_type: name.to_owned(), attributes }
 }

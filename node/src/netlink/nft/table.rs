@@ -7,8 +7,8 @@ use std::time::Duration;
 use netlink_packet_netfilter::nftables::{InetHookNumber, NfTablesMessage};
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProtoFamily};
 
-use super::rule::{Rule, set_name};
-use crate::netlink::ip::{Family, Networks, behind, octets};
+use super::rule::{Rule, family_set_name};
+use crate::netlink::ip::{Family, Networks, first_address_after, octets};
 use crate::netlink::ranges::Ranges;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,22 +101,22 @@ impl Table {
         Table { id, sets: BTreeMap::new(), chains: BTreeMap::new() }
     }
 
-    pub fn chain(&mut self, name: &str, hook: Option<Hook>, rules: impl IntoIterator<Item = Rule>) {
+    pub fn add_chain(&mut self, name: &str, hook: Option<Hook>, rules: impl IntoIterator<Item = Rule>) {
         self.chains.insert(name.to_owned(), Chain { hook, rules: rules.into_iter().collect() });
     }
 
     /// A dynamic set of 32-bit numbers.
-    pub fn numbers(&mut self, name: &str) {
+    pub fn add_number_set(&mut self, name: &str) {
         self.sets.insert(name.to_owned(), Set { family: None, kind: SetKind::Dynamic, elements: Elements::new() });
     }
 
     /// A map for each family.
-    pub fn map(&mut self, name: &str, kind: SetKind, elements: impl IntoIterator<Item = (IpAddr, Value)>) {
+    pub fn add_map(&mut self, name: &str, kind: SetKind, elements: impl IntoIterator<Item = (IpAddr, Value)>) {
         self.add_sets(name, kind, elements.into_iter().map(|(address, value)| (octets(address), value)));
     }
 
     /// A set of clients with their servers, for each family.
-    pub fn flows(&mut self, name: &str, flows: impl Iterator<Item = (IpAddr, SocketAddr)>) {
+    pub fn add_flow_set(&mut self, name: &str, flows: impl Iterator<Item = (IpAddr, SocketAddr)>) {
         let padded = |port: u16| [port.to_be_bytes(), [0; 2]].concat();
         let keys = flows.map(|(client, server)| [octets(client), octets(server.ip()), padded(server.port())].concat());
         self.add_sets(name, SetKind::Flows, keys.map(|key| (key, Value::None)));
@@ -125,34 +125,34 @@ impl Table {
     fn add_sets(&mut self, name: &str, kind: SetKind, elements: impl Iterator<Item = (Vec<u8>, Value)>) {
         let (v4, v6) = elements.partition(|(key, _)| key.len() < 16);
         for (family, elements) in [(Family::V4, v4), (Family::V6, v6)] {
-            self.sets.insert(set_name(name, family), Set { family: Some(family), kind, elements });
+            self.sets.insert(family_set_name(name, family), Set { family: Some(family), kind, elements });
         }
     }
 
     /// A set for each family.
-    pub fn set(&mut self, name: &str, addresses: impl IntoIterator<Item = IpAddr>) {
-        self.map(name, SetKind::Plain, addresses.into_iter().map(|address| (address, Value::None)));
+    pub fn add_set(&mut self, name: &str, addresses: impl IntoIterator<Item = IpAddr>) {
+        self.add_map(name, SetKind::Plain, addresses.into_iter().map(|address| (address, Value::None)));
     }
 
     /// A set of intervals for each family.
-    pub fn networks(&mut self, name: &str, networks: &Networks) {
+    pub fn add_interval_set(&mut self, name: &str, networks: &Networks) {
         let mut bounds = BTreeMap::new();
-        for network in networks.all() {
+        for network in networks.cidrs() {
             // A network that begins where another ends continues that one.
             if bounds.remove(&network.network()).is_none() {
                 bounds.insert(network.network(), Value::None);
             }
-            bounds.extend(behind(network).map(|end| (end, Value::End)));
+            bounds.extend(first_address_after(network).map(|end| (end, Value::End)));
         }
-        self.map(name, SetKind::Intervals, bounds);
+        self.add_map(name, SetKind::Intervals, bounds);
     }
 
     /// A verdict map for one family. Returns its name, which follows from its content, so that it never changes.
-    pub fn ranges(&mut self, prefix: &str, chains: &Ranges<String>) -> String {
+    pub fn add_range_map(&mut self, prefix: &str, chains: &Ranges<String>) -> String {
         let content =
             chains.starts().flat_map(|(start, chain)| octets(start).into_iter().chain(chain.bytes()).chain([0]));
         let name = format!("{prefix}-{:032x}-v", xxhash_rust::xxh3::xxh3_128(&content.collect::<Vec<_>>()));
-        self.sets.entry(set_name(&name, chains.family())).or_insert_with(|| Set {
+        self.sets.entry(family_set_name(&name, chains.family())).or_insert_with(|| Set {
             family: Some(chains.family()),
             kind: SetKind::RangesToChain,
             elements: chains.starts().map(|(start, chain)| (octets(start), Value::Goto(chain.clone()))).collect(),

@@ -10,8 +10,8 @@ use netlink_packet_netfilter::nftables::{
 use netlink_packet_netfilter::none::ControlMessage;
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProtoFamily, NetfilterSubsystem};
 
-use super::encoding::{comment, element, list};
-use super::present::Present;
+use super::encoding::{element_list_message, encode_comment, encode_element};
+use super::present::KernelTable;
 use super::rule::Rule;
 use super::table::{Chain, Elements, Hook, Set, SetKind, Table, TableId, Value};
 use crate::netlink::socket::{Netlink, Requests};
@@ -31,7 +31,7 @@ pub struct Transaction(Requests);
 impl Transaction {
     pub fn begin() -> Transaction {
         let mut transaction = Transaction(Requests::default());
-        transaction.control(ControlMessage::BatchBegin);
+        transaction.push_control(ControlMessage::BatchBegin);
         transaction
     }
 
@@ -39,15 +39,15 @@ impl Transaction {
         if self.0.count() == 1 {
             return Ok(());
         }
-        self.control(ControlMessage::BatchEnd);
-        netlink.change(&self.0)
+        self.push_control(ControlMessage::BatchEnd);
+        netlink.send_changes(&self.0)
     }
 
     /// Adds the differences between the two states. Objects are removed after everything that refers to them.
-    pub fn update(&mut self, wanted: &Table, present: &Present) {
+    pub fn reconcile_table(&mut self, wanted: &Table, present: &KernelTable) {
         let id = wanted.id;
         if present.is_empty() {
-            self.push(id, "", NLM_F_CREATE, NfTablesMessage::NewTable(table(id)));
+            self.push(id, "", NLM_F_CREATE, NfTablesMessage::NewTable(table_message(id)));
         }
         let mut stale = Vec::new();
         for (name, chain) in &wanted.chains {
@@ -67,15 +67,15 @@ impl Transaction {
                 Some(elements) if *elements == set.elements => {}
                 // The two bounds of an interval cannot change apart.
                 Some(_) if matches!(set.kind, SetKind::Intervals | SetKind::RangesToChain) => {
-                    self.replace_elements(id, name, bounds(set));
+                    self.replace_elements(id, name, kernel_elements(set));
                 }
                 Some(elements) => {
-                    self.remove_elements(id, name, missing(elements, &set.elements).map(|(key, _)| key));
-                    self.add_elements(id, name, missing(&set.elements, elements));
+                    self.remove_elements(id, name, diff_elements(elements, &set.elements).map(|(key, _)| key));
+                    self.add_elements(id, name, diff_elements(&set.elements, elements));
                 }
                 None => {
                     self.add_set(id, name, set);
-                    self.add_elements(id, name, bounds(set));
+                    self.add_elements(id, name, kernel_elements(set));
                 }
             }
         }
@@ -92,15 +92,15 @@ impl Transaction {
     }
 
     /// Creates the table, its chains and its sets if they are missing. Their contents stay as they are.
-    pub fn declare(&mut self, wanted: &Table) {
-        self.push(wanted.id, "", NLM_F_CREATE, NfTablesMessage::NewTable(table(wanted.id)));
+    pub fn ensure_table(&mut self, wanted: &Table) {
+        self.push(wanted.id, "", NLM_F_CREATE, NfTablesMessage::NewTable(table_message(wanted.id)));
         wanted.chains.iter().for_each(|(name, chain)| self.add_chain(wanted.id, name, chain));
         wanted.sets.iter().for_each(|(name, set)| self.add_set(wanted.id, name, set));
     }
 
     /// Creates a table without sets that no other process can change or flush. It is deleted when the socket closes.
-    pub fn create_owned(&mut self, wanted: &Table) {
-        let mut message = table(wanted.id);
+    pub fn create_owned_table(&mut self, wanted: &Table) {
+        let mut message = table_message(wanted.id);
         message.attributes.push(TableAttribute::Flags(TableFlags::Owner));
         self.push(wanted.id, "", NLM_F_CREATE, NfTablesMessage::NewTable(message));
         for (name, chain) in &wanted.chains {
@@ -109,24 +109,24 @@ impl Transaction {
         }
     }
 
-    pub fn flush(&mut self, id: TableId, set: &str) {
+    pub fn flush_set(&mut self, id: TableId, set: &str) {
         self.replace_elements(id, set, &Elements::new());
     }
 
-    pub fn refill(&mut self, wanted: &Table) {
+    pub fn replace_set_elements(&mut self, wanted: &Table) {
         wanted.sets.iter().for_each(|(name, set)| self.replace_elements(wanted.id, name, &set.elements));
     }
 
     /// Removes these elements from their sets, whether or not the sets have them.
-    pub fn withdraw(&mut self, unwanted: &Table) {
+    pub fn ensure_elements_absent(&mut self, unwanted: &Table) {
         for (name, set) in &unwanted.sets {
-            let all: Vec<_> = set.elements.iter().map(|(key, value)| element(key, value)).collect();
+            let all: Vec<_> = set.elements.iter().map(|(key, value)| encode_element(key, value)).collect();
             for part in all.chunks(ELEMENTS_MAX) {
                 self.push(
                     unwanted.id,
                     name,
                     NLM_F_CREATE,
-                    NfTablesMessage::NewSetElement(list(unwanted.id, name, part)),
+                    NfTablesMessage::NewSetElement(element_list_message(unwanted.id, name, part)),
                 );
             }
             self.remove_elements(unwanted.id, name, set.elements.keys());
@@ -134,7 +134,7 @@ impl Transaction {
     }
 
     pub fn remove_table(&mut self, id: TableId) {
-        self.push(id, "", 0, NfTablesMessage::DeleteTable(table(id)));
+        self.push(id, "", 0, NfTablesMessage::DeleteTable(table_message(id)));
     }
 
     fn replace_rules(&mut self, id: TableId, chain: &str, rules: &[Rule]) {
@@ -150,24 +150,29 @@ impl Transaction {
             RuleAttribute::Table(id.name()),
             RuleAttribute::Chain(chain.to_owned()),
             RuleAttribute::Expressions(rule.expressions.clone()),
-            RuleAttribute::UserData(comment(&rule.digest())),
+            RuleAttribute::UserData(encode_comment(&rule.digest())),
         ];
         self.push(id, chain, NLM_F_CREATE | NLM_F_APPEND, NfTablesMessage::NewRule(RuleMessage { attributes }));
     }
 
     /// An element that exists fails the transaction.
     fn add_elements<'a>(&mut self, id: TableId, set: &str, all: impl IntoIterator<Item = (&'a Vec<u8>, &'a Value)>) {
-        let all: Vec<_> = all.into_iter().map(|(key, value)| element(key, value)).collect();
+        let all: Vec<_> = all.into_iter().map(|(key, value)| encode_element(key, value)).collect();
         for part in all.chunks(ELEMENTS_MAX) {
-            self.push(id, set, NLM_F_CREATE | NLM_F_EXCL, NfTablesMessage::NewSetElement(list(id, set, part)));
+            self.push(
+                id,
+                set,
+                NLM_F_CREATE | NLM_F_EXCL,
+                NfTablesMessage::NewSetElement(element_list_message(id, set, part)),
+            );
         }
     }
 
     /// An element that is missing or has expired fails the transaction.
     fn remove_elements<'a>(&mut self, id: TableId, set: &str, keys: impl IntoIterator<Item = &'a Vec<u8>>) {
-        let all: Vec<_> = keys.into_iter().map(|key| element(key, &Value::None)).collect();
+        let all: Vec<_> = keys.into_iter().map(|key| encode_element(key, &Value::None)).collect();
         for part in all.chunks(ELEMENTS_MAX) {
-            self.push(id, set, 0, NfTablesMessage::DeleteSetElement(list(id, set, part)));
+            self.push(id, set, 0, NfTablesMessage::DeleteSetElement(element_list_message(id, set, part)));
         }
     }
 
@@ -177,7 +182,7 @@ impl Transaction {
         set: &str,
         elements: impl IntoIterator<Item = (&'a Vec<u8>, &'a Value)>,
     ) {
-        self.push(id, set, 0, NfTablesMessage::DeleteSetElement(list(id, set, &[])));
+        self.push(id, set, 0, NfTablesMessage::DeleteSetElement(element_list_message(id, set, &[])));
         self.add_elements(id, set, elements);
     }
 
@@ -212,7 +217,7 @@ impl Transaction {
 
     fn add_chain(&mut self, id: TableId, name: &str, chain: &Chain) {
         let mut attributes = vec![ChainAttribute::Table(id.name()), ChainAttribute::Name(name.to_owned())];
-        attributes.extend(chain.comment().map(|text| ChainAttribute::UserData(comment(&text))));
+        attributes.extend(chain.comment().map(|text| ChainAttribute::UserData(encode_comment(&text))));
         if let Some(hook) = &chain.hook {
             let (kind, number, priority, link) = match hook {
                 Hook::Filter(number, priority) => ("filter", (*number).into(), *priority, None),
@@ -238,7 +243,7 @@ impl Transaction {
         self.0.push(purpose, flags, id.message(message));
     }
 
-    fn control(&mut self, message: ControlMessage) {
+    fn push_control(&mut self, message: ControlMessage) {
         let header =
             NetfilterHeader::new(NetfilterProtoFamily::Unspec, 0, u8::from(NetfilterSubsystem::NfTables).into());
         self.0.push("nftables", 0, NetfilterMessage::new(header, message));
@@ -246,7 +251,7 @@ impl Transaction {
 }
 
 /// The elements of a set as the kernel takes them: it demands the end of each range before the start of the next.
-fn bounds(set: &Set) -> impl Iterator<Item = (&Vec<u8>, &Value)> {
+fn kernel_elements(set: &Set) -> impl Iterator<Item = (&Vec<u8>, &Value)> {
     static END: Value = Value::End;
     let has_ranges = set.kind == SetKind::RangesToChain;
     set.elements.iter().enumerate().flat_map(move |(at, (key, value))| {
@@ -255,10 +260,10 @@ fn bounds(set: &Set) -> impl Iterator<Item = (&Vec<u8>, &Value)> {
 }
 
 /// The elements that `others` lacks, or has with another value.
-fn missing<'a>(elements: &'a Elements, others: &'a Elements) -> impl Iterator<Item = (&'a Vec<u8>, &'a Value)> {
+fn diff_elements<'a>(elements: &'a Elements, others: &'a Elements) -> impl Iterator<Item = (&'a Vec<u8>, &'a Value)> {
     elements.iter().filter(|(key, value)| others.get(*key) != Some(value))
 }
 
-fn table(id: TableId) -> TableMessage {
+fn table_message(id: TableId) -> TableMessage {
     TableMessage { attributes: vec![TableAttribute::Name(id.name())] }
 }

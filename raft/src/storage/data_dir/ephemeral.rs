@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::format::list;
+use super::format::list_dir_or_empty;
 use crate::error::Error;
 
 /// `OVERLAYFS_SUPER_MAGIC`, `TMPFS_MAGIC` and `RAMFS_MAGIC` of `linux/magic.h`.
@@ -42,7 +42,7 @@ fn find_ephemeral_file_system(data_dir: &Path) -> Option<&'static str> {
 
 /// Data that was set aside counts too, or a restore could not bring the other replicas back.
 fn has_replica_data(data_dir: &Path) -> bool {
-    let entries = list(data_dir);
+    let entries = list_dir_or_empty(data_dir);
     let mut names = entries.iter().filter_map(|path| path.file_name()?.to_str());
     names.any(|name| name == "identity" || name.starts_with("replaced-"))
 }

@@ -8,10 +8,10 @@ use holdfast_statemachine::store::first_format;
 use crate::error::Error;
 
 /// Refuses a data directory of format 0, whose store and snapshots would be mistaken for corrupt. This writes nothing.
-pub(crate) fn refuse_first_format(data_dir: &Path) -> Result<(), Error> {
+pub(crate) fn ensure_not_first_format(data_dir: &Path) -> Result<(), Error> {
     let is_snapshot = |path: &PathBuf| path.extension().is_some_and(|it| it == "snapshot");
     let has_snapshot = || {
-        let files = list(&data_dir.join("snapshots"));
+        let files = list_dir_or_empty(&data_dir.join("snapshots"));
         files.into_iter().filter(is_snapshot).max().is_some_and(|newest| first_format::is_snapshot(&newest))
     };
     // A store that cannot be read is an error of the start itself.
@@ -21,6 +21,6 @@ pub(crate) fn refuse_first_format(data_dir: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-pub(crate) fn list(dir: &Path) -> Vec<PathBuf> {
+pub(crate) fn list_dir_or_empty(dir: &Path) -> Vec<PathBuf> {
     fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::bootstrap_version::write_bootstrap_version;
 use super::durable::{read_value, write_value};
 use crate::error::Error;
-use crate::time::leader_clock::wall_clock;
+use crate::time::leader_clock::wall_clock_ms;
 use crate::types::{ClusterId, Member, NodeId};
 
 const FILE: &str = "group";
@@ -29,7 +29,7 @@ impl ClusterRecord {
     pub(crate) fn new(founders: BTreeMap<NodeId, Member>) -> ClusterRecord {
         let random = rand::random::<u64>() >> (u64::BITS - RANDOM_BITS);
         // 0 means "none" in messages.
-        ClusterRecord { cluster: ClusterId((wall_clock() << RANDOM_BITS) | random | 1), founders }
+        ClusterRecord { cluster: ClusterId((wall_clock_ms() << RANDOM_BITS) | random | 1), founders }
     }
 
     /// Reads the cluster from a data directory; `None` if the replica never joined one.

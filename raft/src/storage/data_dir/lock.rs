@@ -16,7 +16,7 @@ pub(crate) struct DirLock {
 impl DirLock {
     /// Locks a data directory, which is created if there is none. Waits for up to a second, because a process that ends
     /// holds its lock for a moment.
-    pub(crate) fn take(dir: &Path) -> Result<DirLock, Error> {
+    pub(crate) fn acquire(dir: &Path) -> Result<DirLock, Error> {
         std::fs::create_dir_all(dir).map_err(Error::io("create", dir))?;
         // A mounted volume may belong to another user, who has then chosen its mode.
         drop(make_private(dir));

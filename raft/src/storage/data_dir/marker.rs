@@ -20,7 +20,7 @@ pub(crate) enum Marker {
 }
 
 impl Marker {
-    fn file(self) -> &'static str {
+    fn file_name(self) -> &'static str {
         match self {
             Marker::Diverged => "diverged",
             Marker::Removed => "removed",
@@ -31,12 +31,12 @@ impl Marker {
 
     /// Writes the marker with the reason. It is on disk when this returns.
     pub(crate) fn write(self, data_dir: &Path, what: &str) -> io::Result<()> {
-        replace_file(&data_dir.join(self.file()), what.as_bytes())
+        replace_file(&data_dir.join(self.file_name()), what.as_bytes())
     }
 
     /// Removes the marker, if there is one. It is gone from the disk when this returns.
     pub(crate) fn clear(self, data_dir: &Path) -> Result<(), Error> {
-        let path = data_dir.join(self.file());
+        let path = data_dir.join(self.file_name());
         match std::fs::remove_file(&path) {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(Error::io("remove", path)(error)),
             _ => sync_parent(&path).map_err(Error::io("sync", data_dir)),
@@ -45,7 +45,7 @@ impl Marker {
 
     /// Reads the reason; `None` if there is no such marker.
     pub(crate) fn read(self, data_dir: &Path) -> Result<Option<String>, Error> {
-        let path = data_dir.join(self.file());
+        let path = data_dir.join(self.file_name());
         match std::fs::read_to_string(&path) {
             Ok(what) => Ok(Some(what)),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
@@ -54,7 +54,7 @@ impl Marker {
     }
 }
 
-pub(crate) fn refuse_half_restored(data_dir: &Path) -> Result<(), Error> {
+pub(crate) fn ensure_not_half_restored(data_dir: &Path) -> Result<(), Error> {
     match Marker::Restoring.read(data_dir)? {
         Some(_) => Err(Error::HalfRestored { path: data_dir.to_owned() }),
         None => Ok(()),

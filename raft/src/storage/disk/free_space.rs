@@ -47,7 +47,7 @@ impl DataDisk {
     }
 
     /// Its free space in bytes; `None` if that could not be measured.
-    pub(crate) fn free(&self) -> Option<u64> {
+    pub(crate) fn free_bytes(&self) -> Option<u64> {
         (self.free_space.0)(&self.dir).ok()
     }
 }

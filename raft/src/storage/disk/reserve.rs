@@ -16,7 +16,7 @@ impl DiskReserve {
     /// The reserve in a data directory. It is removed at once if the disk is full: the replica must write to start.
     pub(crate) fn open(dir: &Path, disk: &DataDisk) -> DiskReserve {
         let reserve = DiskReserve(dir.join("disk-reserve"));
-        if disk.free().is_some_and(|free| free < Self::BYTES as u64 / 2) {
+        if disk.free_bytes().is_some_and(|free| free < Self::BYTES as u64 / 2) {
             reserve.remove();
         }
         reserve
@@ -24,7 +24,7 @@ impl DiskReserve {
 
     /// Removes the file when free space falls below half its size. Recreates it when it fits above the watermark. A
     /// watermark of 0 disables the reserve.
-    pub(crate) fn adjust(&self, free: u64, watermark: u64) {
+    pub(crate) fn release_or_restore(&self, free: u64, watermark: u64) {
         if watermark == 0 {
             return;
         }
@@ -59,17 +59,17 @@ mod tests {
         let exists = || dir.path().join("disk-reserve").exists();
         let disk = |free: u64| DataDisk::new(&FreeSpace::new(move |_| Ok(free)), dir.path());
         let reserve = DiskReserve::open(dir.path(), &disk(1 << 40));
-        reserve.adjust((100 << 20) - 1, 92 << 20);
+        reserve.release_or_restore((100 << 20) - 1, 92 << 20);
         assert!(!exists(), "it would take space below the watermark");
-        reserve.adjust(100 << 20, 92 << 20);
+        reserve.release_or_restore(100 << 20, 92 << 20);
         assert!(exists());
-        reserve.adjust(2 << 20, 92 << 20);
+        reserve.release_or_restore(2 << 20, 92 << 20);
         assert!(exists());
-        reserve.adjust((2 << 20) - 1, 92 << 20);
+        reserve.release_or_restore((2 << 20) - 1, 92 << 20);
         assert!(!exists());
-        reserve.adjust(1 << 40, 0);
+        reserve.release_or_restore(1 << 40, 0);
         assert!(!exists(), "there is none without a watermark");
-        reserve.adjust(1 << 40, 1);
+        reserve.release_or_restore(1 << 40, 1);
         assert!(exists());
         DiskReserve::open(dir.path(), &disk(1 << 20));
         assert!(!exists(), "it is removed at the start, too");

@@ -27,7 +27,7 @@ pub(crate) struct Watermark {
 
 /// The commands that the leader accepts, depending on its voters' free space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Admits {
+enum AdmissionLevel {
     /// Fewer than a quorum have a quarter of the watermark free. What is left is for elections.
     Nothing,
     /// Fewer than a quorum have the watermark free. Commands that release something or report a Node's state are
@@ -37,7 +37,7 @@ enum Admits {
 }
 
 /// Below the watermark divided by this, every command is rejected.
-const LAST_SHARE: u64 = 4;
+const HARD_LIMIT_DIVISOR: u64 = 4;
 
 impl Watermark {
     pub(crate) fn new(name: &str, bytes: u64) -> Watermark {
@@ -48,30 +48,30 @@ impl Watermark {
         self.bytes
     }
 
-    pub(crate) fn set_own(&self, free: u64) {
+    pub(crate) fn set_own_free_bytes(&self, free: u64) {
         self.own.store(free, Ordering::Release);
     }
 
     /// Records the result of a poll. It is empty on a follower.
-    pub(crate) fn set_voters(&self, voters: BTreeMap<NodeId, VoterSpace>) {
+    pub(crate) fn set_voter_space(&self, voters: BTreeMap<NodeId, VoterSpace>) {
         *self.voters.lock() = voters;
     }
 
     /// A voter's free space in bytes, if it answered in the last round.
-    pub(crate) fn free_of(&self, node: NodeId) -> Option<u64> {
+    pub(crate) fn voter_free_bytes(&self, node: NodeId) -> Option<u64> {
         self.voters.lock().get(&node)?.1
     }
 
-    pub(crate) fn refuses(&self) -> bool {
-        self.admits(&self.voters()).0 != Admits::All
+    pub(crate) fn is_refusing_commands(&self) -> bool {
+        self.admission_level(&self.voters()).0 != AdmissionLevel::All
     }
 
     /// Refuses commands that too few voters have room for.
-    pub(crate) fn admit(&self, commands: &[Command]) -> Result<(), ProposeError> {
+    pub(crate) fn check_space_for(&self, commands: &[Command]) -> Result<(), ProposeError> {
         let voters = self.voters();
-        let (admits, watermark) = self.admits(&voters);
-        let all_free = || commands.iter().all(|command| frees_or_describes(&command.action));
-        if admits == Admits::All || (admits == Admits::Freeing && all_free()) {
+        let (admits, watermark) = self.admission_level(&voters);
+        let all_free = || commands.iter().all(|command| is_allowed_on_low_disk(&command.action));
+        if admits == AdmissionLevel::All || (admits == AdmissionLevel::Freeing && all_free()) {
             return Ok(());
         }
         Err(ProposeError::DiskFull { watermark, free: voters })
@@ -87,21 +87,21 @@ impl Watermark {
     }
 
     /// Returns the level, and the threshold in bytes that decided it.
-    fn admits(&self, voters: &[VoterSpace]) -> (Admits, u64) {
-        let last = self.bytes / LAST_SHARE;
-        if is_short_of(voters, last) {
-            (Admits::Nothing, last)
-        } else if is_short_of(voters, self.bytes) {
-            (Admits::Freeing, self.bytes)
+    fn admission_level(&self, voters: &[VoterSpace]) -> (AdmissionLevel, u64) {
+        let last = self.bytes / HARD_LIMIT_DIVISOR;
+        if quorum_lacks_space(voters, last) {
+            (AdmissionLevel::Nothing, last)
+        } else if quorum_lacks_space(voters, self.bytes) {
+            (AdmissionLevel::Freeing, self.bytes)
         } else {
-            (Admits::All, self.bytes)
+            (AdmissionLevel::All, self.bytes)
         }
     }
 }
 
 /// Whether a full disk keeps a quorum of voters from having `bytes` free. Voters that do not respond may be down, which
 /// is not a disk problem: Raft decides whether the others are enough.
-fn is_short_of(voters: &[VoterSpace], bytes: u64) -> bool {
+fn quorum_lacks_space(voters: &[VoterSpace], bytes: u64) -> bool {
     let known = voters.iter().filter_map(|(_, free)| *free);
     let (enough, less): (Vec<u64>, Vec<u64>) = known.partition(|free| *free >= bytes);
     !less.is_empty() && enough.len() <= voters.len() / 2
@@ -109,7 +109,7 @@ fn is_short_of(voters: &[VoterSpace], bytes: u64) -> bool {
 
 /// Whether an action releases something, bounds the history, or reports on a Node, its agent or the end of a Pod. Every
 /// other action adds or moves rows.
-fn frees_or_describes(action: &Action) -> bool {
+fn is_allowed_on_low_disk(action: &Action) -> bool {
     if let Action::PutSettings(put) = action {
         return PutSettings { history_rows: None, history_age: None, force: false, ..*put } == PutSettings::default();
     }
@@ -149,26 +149,26 @@ mod tests {
     fn watermark(free: &[Option<u64>]) -> Watermark {
         let watermark = Watermark::new("r1", 400);
         let voter = |(node, free): (u64, &Option<u64>)| (node, (format!("r{node}"), *free));
-        watermark.set_voters((1..).zip(free).map(voter).collect());
+        watermark.set_voter_space((1..).zip(free).map(voter).collect());
         watermark
     }
 
-    fn admitted(watermark: &Watermark) -> (Admits, u64) {
-        watermark.admits(&watermark.voters())
+    fn admitted(watermark: &Watermark) -> (AdmissionLevel, u64) {
+        watermark.admission_level(&watermark.voters())
     }
 
     #[test]
     fn a_quorum_of_the_voters_decides_what_is_admitted() {
         for (free, admits) in [
-            (&[][..], (Admits::All, 400)),
-            (&[Some(400), Some(400), Some(0)], (Admits::All, 400)),
-            (&[Some(400), Some(399), Some(0)], (Admits::Freeing, 400)),
-            (&[Some(400), Some(100), Some(0)], (Admits::Freeing, 400)),
-            (&[Some(400), Some(99), Some(0)], (Admits::Nothing, 100)),
-            (&[Some(0), Some(0), Some(0)], (Admits::Nothing, 100)),
+            (&[][..], (AdmissionLevel::All, 400)),
+            (&[Some(400), Some(400), Some(0)], (AdmissionLevel::All, 400)),
+            (&[Some(400), Some(399), Some(0)], (AdmissionLevel::Freeing, 400)),
+            (&[Some(400), Some(100), Some(0)], (AdmissionLevel::Freeing, 400)),
+            (&[Some(400), Some(99), Some(0)], (AdmissionLevel::Nothing, 100)),
+            (&[Some(0), Some(0), Some(0)], (AdmissionLevel::Nothing, 100)),
             // A voter that does not answer may be down, and that is not its disk's fault.
-            (&[Some(400), None, None], (Admits::All, 400)),
-            (&[Some(400), Some(399), None], (Admits::Freeing, 400)),
+            (&[Some(400), None, None], (AdmissionLevel::All, 400)),
+            (&[Some(400), Some(399), None], (AdmissionLevel::Freeing, 400)),
         ] {
             assert_eq!(admitted(&watermark(free)), admits, "{free:?}");
         }
@@ -187,7 +187,7 @@ mod tests {
             addresses: Vec::new(),
             namespace_labels: BTreeMap::new(),
         };
-        assert!(!frees_or_describes(&Action::Attach(attach)));
+        assert!(!is_allowed_on_low_disk(&Action::Attach(attach)));
         for action in [
             Action::PutAgent(PutAgent { node: text(), machine: text(), boot: text() }),
             Action::DeleteAgent(DeleteAgent { node: text(), boot: text() }),
@@ -196,20 +196,20 @@ mod tests {
             Action::PutWitnesses(Witnesses { cluster: 1, sets: Vec::new() }),
             Action::PutExclusions(PutExclusions::default()),
         ] {
-            assert!(frees_or_describes(&action), "{action:?}");
+            assert!(is_allowed_on_low_disk(&action), "{action:?}");
         }
     }
 
     #[test]
     fn a_new_leader_uses_its_own_free_space_until_the_first_poll() {
         let watermark = Watermark::new("r1", 400);
-        assert_eq!(admitted(&watermark).0, Admits::All, "no disk was measured yet");
-        watermark.set_own(99);
-        assert_eq!(admitted(&watermark).0, Admits::Nothing);
+        assert_eq!(admitted(&watermark).0, AdmissionLevel::All, "no disk was measured yet");
+        watermark.set_own_free_bytes(99);
+        assert_eq!(admitted(&watermark).0, AdmissionLevel::Nothing);
         assert_eq!(watermark.voters(), [("r1".to_owned(), Some(99))], "the error names this replica");
-        watermark.set_voters([(1, ("r1".to_owned(), Some(99))), (2, ("r2".to_owned(), Some(400)))].into());
-        assert_eq!(admitted(&watermark).0, Admits::Nothing);
-        watermark.set_voters((1..4).map(|node| (node, ("r".to_owned(), Some(99 + 400 * (node / 2))))).collect());
-        assert_eq!(admitted(&watermark).0, Admits::All);
+        watermark.set_voter_space([(1, ("r1".to_owned(), Some(99))), (2, ("r2".to_owned(), Some(400)))].into());
+        assert_eq!(admitted(&watermark).0, AdmissionLevel::Nothing);
+        watermark.set_voter_space((1..4).map(|node| (node, ("r".to_owned(), Some(99 + 400 * (node / 2))))).collect());
+        assert_eq!(admitted(&watermark).0, AdmissionLevel::All);
     }
 }

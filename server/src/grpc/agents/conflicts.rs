@@ -13,7 +13,7 @@ fn is_mac(text: &str) -> bool {
 ///
 /// A Node can decline only the addresses of its own sandboxes. Others are skipped rather than rejected, because the
 /// Detaches must still succeed.
-pub fn declines<'a>(
+pub fn build_decline_actions<'a>(
     ledger: &Ledger,
     detaches: &[Action],
     conflicts: impl IntoIterator<Item = (&'a String, &'a String)>,
@@ -35,7 +35,7 @@ pub fn declines<'a>(
 }
 
 /// Adds the cause or the remedy to a rejection, if another Pod has the address or the pool's ranges are not in effect.
-pub fn advice(ledger: &Ledger, rejection: &Rejection) -> Option<String> {
+pub fn explain_rejection(ledger: &Ledger, rejection: &Rejection) -> Option<String> {
     if let Rejection::PoolExhausted { pool, .. } = rejection {
         return Some(format!(
             "{pool} has no free IP, because its ranges are not in effect: {}",

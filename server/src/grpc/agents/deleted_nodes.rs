@@ -23,7 +23,8 @@ pub async fn remove_silent_agents(node: Node, last_seen: Arc<LastSeen>) {
             leading_since = Instant::now();
             continue;
         };
-        let (agents, silence) = node.read(|it| (of_deleted_nodes(it), last_seen::silence(it.tables().agents().len())));
+        let (agents, silence) =
+            node.read(|it| (agents_of_deleted_nodes(it), last_seen::heartbeat_timeout(it.tables().agents().len())));
         let is_silent =
             |node| leading_since.elapsed() >= silence && last_seen.is_silent(term, node, silence, Instant::now());
         for agent in agents.iter().filter(|it| is_silent(&it.node)).cloned().collect::<Vec<_>>() {
@@ -38,7 +39,7 @@ pub async fn remove_silent_agents(node: Node, last_seen: Arc<LastSeen>) {
     }
 }
 
-fn of_deleted_nodes(ledger: &Ledger) -> Vec<DeleteAgent> {
+fn agents_of_deleted_nodes(ledger: &Ledger) -> Vec<DeleteAgent> {
     let tables = ledger.tables();
     let agents = tables.agents().iter().filter(|(node, _)| !tables.nodes().contains_key(*node));
     agents.map(|(node, row)| DeleteAgent { node: node.clone(), boot: row.boot.clone() }).collect()

@@ -12,51 +12,51 @@ use crate::wire::{Invalid, Within, address, name, name_or_empty, required};
 
 /// Limits on the number and length of a Node's problems, which end up in Events and on terminals.
 const PROBLEMS_MAX: usize = 8;
-const PROBLEM_MAX: usize = 512;
+const PROBLEM_CHARS_MAX: usize = 512;
 
 /// Validates an object name, which may become part of an API request's path.
-fn object(field: &str, text: &str) -> Result<Name, Invalid> {
+fn parse_object_name(field: &str, text: &str) -> Result<Name, Invalid> {
     if is_object_name(text) { Ok(text.into()) } else { Err(Invalid::new(field, text, NAME_ALLOWED)) }
 }
 
-pub fn agent(agent: Option<&v1::AgentId>) -> Result<PutAgent, Invalid> {
+pub fn parse_agent_id(agent: Option<&v1::AgentId>) -> Result<PutAgent, Invalid> {
     let v1::AgentId { node, machine, boot } = required("agent", agent)?;
-    let node = object("agent.node", node)?;
+    let node = parse_object_name("agent.node", node)?;
     Ok(PutAgent { node, machine: name("agent.machine", machine.clone())?, boot: name("agent.boot", boot.clone())? })
 }
 
-pub fn problems(request: &v1::HeartbeatRequest) -> Vec<String> {
-    let line = |text: &String| text.chars().filter(|it| !it.is_control()).take(PROBLEM_MAX).collect();
+pub fn sanitize_problems(request: &v1::HeartbeatRequest) -> Vec<String> {
+    let line = |text: &String| text.chars().filter(|it| !it.is_control()).take(PROBLEM_CHARS_MAX).collect();
     request.problems.iter().take(PROBLEMS_MAX).map(line).collect()
 }
 
-pub fn id(agent: &PutAgent, id: &v1::SandboxId) -> Result<AttachmentId, Invalid> {
+pub fn parse_attachment_id(agent: &PutAgent, id: &v1::SandboxId) -> Result<AttachmentId, Invalid> {
     let (container, interface) = (name("container", id.container.clone())?, name("interface", id.interface.clone())?);
     Ok(AttachmentId { node: agent.node.clone(), container, interface })
 }
 
 /// The Pod's UID in the result is the one that the container runtime knows, or empty.
-pub fn attach(agent: &PutAgent, request: &v1::AttachRequest) -> Result<Attach, Invalid> {
+pub fn parse_attach_request(agent: &PutAgent, request: &v1::AttachRequest) -> Result<Attach, Invalid> {
     let sandbox = required("sandbox", request.sandbox.as_ref())?;
     Ok(Attach {
-        id: id(agent, required("sandbox.id", sandbox.id.as_ref())?).within("sandbox.id")?,
+        id: parse_attachment_id(agent, required("sandbox.id", sandbox.id.as_ref())?).within("sandbox.id")?,
         boot: agent.boot.clone(),
         pod: PodRef {
-            namespace: object("sandbox.pod_namespace", &sandbox.pod_namespace)?,
-            name: object("sandbox.pod_name", &sandbox.pod_name)?,
+            namespace: parse_object_name("sandbox.pod_namespace", &sandbox.pod_namespace)?,
+            name: parse_object_name("sandbox.pod_name", &sandbox.pod_name)?,
             uid: name_or_empty(sandbox.pod_uid.clone()).within("sandbox.pod_uid")?,
             container_id: None,
             interface: None,
         },
         network: name("sandbox.network", sandbox.network.clone())?,
         sandbox: name_or_empty(sandbox.netns.clone()).within("sandbox.netns")?,
-        pools: request.pools.iter().map(|pool| object("pools", pool)).collect::<Result<_, _>>()?,
+        pools: request.pools.iter().map(|pool| parse_object_name("pools", pool)).collect::<Result<_, _>>()?,
         addresses: request.addresses.iter().map(|text| address("addresses", text)).collect::<Result<_, _>>()?,
         namespace_labels: Labels::new(),
     })
 }
 
-pub fn addresses(row: &AttachmentRow) -> Vec<v1::InterfaceAddress> {
+pub fn encode_addresses(row: &AttachmentRow) -> Vec<v1::InterfaceAddress> {
     let message = |InterfaceAddress { address, prefix_length, gateway }: &InterfaceAddress| v1::InterfaceAddress {
         address: format!("{address}/{prefix_length}"),
         gateway: gateway.to_string(),
@@ -64,7 +64,7 @@ pub fn addresses(row: &AttachmentRow) -> Vec<v1::InterfaceAddress> {
     row.addresses.iter().map(message).collect()
 }
 
-pub fn recorded((id, row): (&AttachmentId, &AttachmentRow)) -> v1::heartbeat_response::Recorded {
+pub fn encode_attachment((id, row): (&AttachmentId, &AttachmentRow)) -> v1::heartbeat_response::Recorded {
     let sandbox = v1::Sandbox {
         id: Some(v1::SandboxId { container: id.container.to_string(), interface: id.interface.to_string() }),
         network: row.network.to_string(),
@@ -73,11 +73,15 @@ pub fn recorded((id, row): (&AttachmentId, &AttachmentRow)) -> v1::heartbeat_res
         pod_uid: runtime_uid(&row.pod.uid).to_owned(),
         netns: row.sandbox.to_string(),
     };
-    v1::heartbeat_response::Recorded { sandbox: Some(sandbox), boot: row.boot.to_string(), addresses: addresses(row) }
+    v1::heartbeat_response::Recorded {
+        sandbox: Some(sandbox),
+        boot: row.boot.to_string(),
+        addresses: encode_addresses(row),
+    }
 }
 
 #[test]
 fn problems_are_bounded_and_printable() {
     let request = v1::HeartbeatRequest { problems: vec!["\u{1b}ä\n".repeat(600); 9], ..Default::default() };
-    assert_eq!(problems(&request), vec!["ä".repeat(PROBLEM_MAX); PROBLEMS_MAX]);
+    assert_eq!(sanitize_problems(&request), vec!["ä".repeat(PROBLEM_CHARS_MAX); PROBLEMS_MAX]);
 }

@@ -21,7 +21,7 @@ use holdfast_statemachine::{Action, Command, Mode, Name, Rejection, Source, Wait
 use tokio::time::timeout_at;
 use tonic::{Request, Response, Status};
 
-use super::deadline::deadline;
+use super::deadline::request_deadline;
 use super::kubernetes::Kubernetes;
 use super::status::{self, invalid, refused, unavailable};
 use crate::auth::{Audit, Caller, Role};
@@ -29,7 +29,7 @@ use crate::wire::Invalid;
 use last_seen::LastSeen;
 
 /// How long one Attach waits for a pending allocation. The agent then retries, and so detects a hung leader.
-const ROUND: Duration = Duration::from_secs(2);
+const ATTACH_WAIT: Duration = Duration::from_secs(2);
 /// The maximum number of attachments in one Detach, which is one log entry.
 const DETACH_MAX: usize = 64;
 
@@ -37,11 +37,11 @@ const DETACH_MAX: usize = 64;
 pub struct AgentService {
     node: Node,
     kubernetes: Option<Kubernetes>,
-    heard: Arc<LastSeen>,
+    last_seen: Arc<LastSeen>,
 }
 
 /// An authorized RPC from an agent to the leader.
-struct Call {
+struct AgentCall {
     caller: Caller,
     agent: PutAgent,
     term: u64,
@@ -49,16 +49,16 @@ struct Call {
     pods: Arc<PodView>,
 }
 
-impl Call {
+impl AgentCall {
     /// The source is `Kubernetes`: the bridge releases a Pod's addresses when it ends, but only those of its own
     /// source.
-    fn command(&self, action: Action) -> Command {
+    fn build_command(&self, action: Action) -> Command {
         Command { source: Source::Kubernetes, only_in_term: Some(self.term), action }
     }
 }
 
 /// Why an Attach returns no addresses.
-enum Unattached {
+enum AttachError {
     /// The allocation is pending, so the agent retries.
     NotYet(String),
     /// The attachment has ended, and its name cannot be reused: R21.8.
@@ -66,30 +66,30 @@ enum Unattached {
     Failed(Status),
 }
 
-impl From<Status> for Unattached {
-    fn from(status: Status) -> Unattached {
-        Unattached::Failed(status)
+impl From<Status> for AttachError {
+    fn from(status: Status) -> AttachError {
+        AttachError::Failed(status)
     }
 }
 
-impl From<Unserved> for Unattached {
-    fn from(unserved: Unserved) -> Unattached {
+impl From<Unserved> for AttachError {
+    fn from(unserved: Unserved) -> AttachError {
         match unserved {
-            Unserved::NotYet(why) => Unattached::NotYet(why),
+            Unserved::NotYet(why) => AttachError::NotYet(why),
             Unserved::Unknown(why) => unavailable(&why, None).into(),
             Unserved::Refused(why) => refused(&why).into(),
         }
     }
 }
 
-fn rejected(rejection: &Rejection) -> Status {
+fn rejection_status(rejection: &Rejection) -> Status {
     match rejection {
         Rejection::StaleTerm { .. } => unavailable(rejection, None),
         _ => refused(&rejection.to_string()),
     }
 }
 
-fn is_passing(rejection: &Rejection) -> bool {
+fn is_transient(rejection: &Rejection) -> bool {
     match rejection {
         Rejection::Unreserved { waiting, .. } => {
             waiting.iter().all(|waiting| matches!(waiting, Waiting::Queued | Waiting::NotAdopted))
@@ -99,13 +99,13 @@ fn is_passing(rejection: &Rejection) -> bool {
 }
 
 /// Parses the agent's ID, and checks that the caller may act for its Node.
-pub fn identify(caller: &Caller, agent: Option<&v1::AgentId>) -> Result<PutAgent, Status> {
+pub fn authorize_agent(caller: &Caller, agent: Option<&v1::AgentId>) -> Result<PutAgent, Status> {
     // Viewers and operators rank above Nodes, but must not write on a Node's behalf.
     if caller.role != Role::Node {
         caller.must_be(Role::Admin, "acting as a Node's agent")?;
     }
-    let agent = messages::agent(agent).map_err(invalid)?;
-    caller.may_ask_about(Some(&agent.node))?;
+    let agent = messages::parse_agent_id(agent).map_err(invalid)?;
+    caller.check_node_access(Some(&agent.node))?;
     Ok(agent)
 }
 
@@ -120,17 +120,17 @@ fn check_node_uid(node: &Node, caller: &Caller, name: &Name) -> Result<(), Statu
 
 impl AgentService {
     pub fn new(node: Node, kubernetes: Option<Kubernetes>) -> AgentService {
-        AgentService { node, kubernetes, heard: Arc::default() }
+        AgentService { node, kubernetes, last_seen: Arc::default() }
     }
 
     /// The service's background task. It never ends.
-    pub fn housekeeping(&self) -> impl Future<Output = ()> + use<> {
-        deleted_nodes::remove_silent_agents(self.node.clone(), self.heard.clone())
+    pub fn background_task(&self) -> impl Future<Output = ()> + use<> {
+        deleted_nodes::remove_silent_agents(self.node.clone(), self.last_seen.clone())
     }
 
-    fn admit<T>(&self, request: &Request<T>, agent: Option<&v1::AgentId>) -> Result<Call, Status> {
+    fn authorize_call<T>(&self, request: &Request<T>, agent: Option<&v1::AgentId>) -> Result<AgentCall, Status> {
         let caller = Caller::of(request.extensions());
-        let agent = identify(&caller, agent)?;
+        let agent = authorize_agent(&caller, agent)?;
         let pods = match &self.kubernetes {
             Some(Kubernetes { mode: Mode::Standalone, pods, .. }) => pods.clone(),
             Some(_) => return Err(refused("the controller runs in antrea mode, where Antrea allocates Pod IPs")),
@@ -138,56 +138,65 @@ impl AgentService {
         };
         let term = self.node.leads_now().ok_or_else(|| unavailable("this replica is not the leader", None))?;
         check_node_uid(&self.node, &caller, &agent.node)?;
-        Ok(Call { caller, agent, term, deadline: deadline(request.metadata()), pods })
+        Ok(AgentCall { caller, agent, term, deadline: request_deadline(request.metadata()), pods })
     }
 
     /// Proposes commands as one entry. Returns the first rejection.
-    async fn propose(&self, call: &Call, commands: Vec<Command>) -> Result<Option<Rejection>, Status> {
+    async fn propose(&self, call: &AgentCall, commands: Vec<Command>) -> Result<Option<Rejection>, Status> {
         // The history records what Nodes do. The audit log records when somebody else acts on their behalf.
         let audit = commands.first().filter(|_| call.caller.role != Role::Node).map(|first| {
             Audit::begin(call.caller.clone(), first.action.name(), vec![format!("Node {}", call.agent.node)])
         });
-        let proposed =
-            self.node.propose_here(commands, call.deadline).await.map_err(|error| status::propose(&error))?;
+        let proposed = self
+            .node
+            .propose_here(commands, call.deadline)
+            .await
+            .map_err(|error| status::from_propose_error(&error))?;
         let refusal = proposed.outcomes.into_iter().find_map(Result::err);
         if let Some(audit) = audit {
-            audit.end([refusal.as_ref().map_or("done", Rejection::code)], Some(proposed.index));
+            audit.finish([refusal.as_ref().map_or("done", Rejection::code)], Some(proposed.index));
         }
         Ok(refusal)
     }
 
-    async fn apply(&self, call: &Call, actions: impl IntoIterator<Item = Action>) -> Result<(), Status> {
-        let commands = actions.into_iter().map(|action| call.command(action)).collect();
-        self.propose(call, commands).await?.map_or(Ok(()), |rejection| Err(rejected(&rejection)))
+    async fn propose_actions(&self, call: &AgentCall, actions: impl IntoIterator<Item = Action>) -> Result<(), Status> {
+        let commands = actions.into_iter().map(|action| call.build_command(action)).collect();
+        self.propose(call, commands).await?.map_or(Ok(()), |rejection| Err(rejection_status(&rejection)))
     }
 
-    fn silence(&self) -> Duration {
-        last_seen::silence(self.node.read(|ledger| ledger.tables().agents().len()))
+    fn heartbeat_timeout(&self) -> Duration {
+        last_seen::heartbeat_timeout(self.node.read(|ledger| ledger.tables().agents().len()))
     }
 
     /// Registers the agent, unless another agent of its Node is alive.
-    async fn accept(&self, call: &Call) -> Result<(), Status> {
+    async fn register_agent(&self, call: &AgentCall) -> Result<(), Status> {
         let PutAgent { node, machine, boot } = &call.agent;
         let recorded =
             self.node.read(|it| it.tables().agents().get(node).map(|row| (row.machine == *machine, row.boot == *boot)));
         let put = Action::PutAgent(call.agent.clone());
-        let is_news = recorded != Some((true, true));
-        if is_news {
-            self.node.preview(&call.command(put.clone())).map_err(|rejection| rejected(&rejection))?;
+        let is_changed = recorded != Some((true, true));
+        if is_changed {
+            self.node.preview(&call.build_command(put.clone())).map_err(|rejection| rejection_status(&rejection))?;
         }
-        let silence = self.silence();
-        if !self.heard.hear(call.term, &call.agent, recorded.map(|(_, same_boot)| same_boot), silence, Instant::now()) {
+        let silence = self.heartbeat_timeout();
+        if !self.last_seen.try_record_heartbeat(
+            call.term,
+            &call.agent,
+            recorded.map(|(_, same_boot)| same_boot),
+            silence,
+            Instant::now(),
+        ) {
             let seconds = silence.as_secs();
             let todo = "if this persists, give each machine a unique Node name";
             return Err(refused(&format!(
                 "another agent for Node {node} sent a heartbeat in the last {seconds} s: {todo}"
             )));
         }
-        if is_news { self.apply(call, [put]).await } else { Ok(()) }
+        if is_changed { self.propose_actions(call, [put]).await } else { Ok(()) }
     }
 
     /// The UID under which an earlier sandbox of the Pod is recorded on this Node: R21.10.
-    fn predecessor(&self, attach: &Attach) -> Option<Name> {
+    fn previous_sandbox_pod_uid(&self, attach: &Attach) -> Option<Name> {
         self.node.read(|ledger| {
             let (pod, mut here) = (&attach.pod, ledger.tables().attachments_on(&attach.id.node));
             let found = here.find(|(id, row)| {
@@ -200,14 +209,19 @@ impl AgentService {
     }
 
     /// Completes the Attach from the Pod object. Returns the reservations in which the bridge must bind the Pod first.
-    async fn complete(&self, call: &Call, attach: &mut Attach, in_use: bool) -> Result<Vec<StatefulSetId>, Unattached> {
-        if in_use && let Some(uid) = self.predecessor(attach) {
+    async fn fill_attach_from_pod(
+        &self,
+        call: &AgentCall,
+        attach: &mut Attach,
+        in_use: bool,
+    ) -> Result<Vec<StatefulSetId>, AttachError> {
+        if in_use && let Some(uid) = self.previous_sandbox_pod_uid(attach) {
             attach.pod.uid = uid;
             // If the earlier sandbox ends first, nothing may be allocated to this Pod, which was not checked.
             attach.pools.clear();
             return Ok(Vec::new());
         }
-        let wish = timeout_at(call.deadline.into(), call.pods.wish(&attach.id.node, &attach.pod)).await;
+        let wish = timeout_at(call.deadline.into(), call.pods.resolve_request(&attach.id.node, &attach.pod)).await;
         let wish = wish.map_err(|_| unavailable("the Kubernetes API is not responding", None))??;
         (attach.pod.uid, attach.namespace_labels) = (wish.uid, wish.namespace_labels);
         let is_annotated = attach.pools.is_empty() || attach.pools == wish.pools;
@@ -222,7 +236,7 @@ impl AgentService {
         if is_annotated {
             attach.pools = wish.pools;
         }
-        if attach.pools.is_empty() && self.predecessor(attach).is_none() {
+        if attach.pools.is_empty() && self.previous_sandbox_pod_uid(attach).is_none() {
             let (network, key) = (&attach.network, annotations::POOLS);
             let why =
                 format!("network {network} has no pools configured: annotate the Pod or its Namespace with {key}");
@@ -232,16 +246,16 @@ impl AgentService {
     }
 
     /// Proposes an attachment as soon as the ledger accepts it. Waits for at most `ATTACH_WAIT`.
-    async fn record(&self, call: &Call, mut attach: Attach, in_use: bool) -> Result<(), Unattached> {
-        let until = call.deadline.min(Instant::now() + ROUND);
-        let reservations = self.complete(call, &mut attach, in_use).await?;
-        let (pod, command) = (attach.pod.clone(), call.command(Action::Attach(attach)));
+    async fn propose_attach(&self, call: &AgentCall, mut attach: Attach, in_use: bool) -> Result<(), AttachError> {
+        let until = call.deadline.min(Instant::now() + ATTACH_WAIT);
+        let reservations = self.fill_attach_from_pod(call, &mut attach, in_use).await?;
+        let (pod, command) = (attach.pod.clone(), call.build_command(Action::Attach(attach)));
         let mut revision = self.node.subscribe();
         loop {
             revision.mark_unchanged();
             let is_unbound = |id: &StatefulSetId| !self.node.read(|ledger| ledger.is_bound_in(id, &pod.uid));
             let unattached = if reservations.iter().any(is_unbound) {
-                Unattached::NotYet(format!("Pod {}/{} is not bound to its ordinal yet", pod.namespace, pod.name))
+                AttachError::NotYet(format!("Pod {}/{} is not bound to its ordinal yet", pod.namespace, pod.name))
             } else {
                 // Keep commands that would be rejected out of the log.
                 let refusal = match self.node.preview(&command) {
@@ -250,25 +264,31 @@ impl AgentService {
                 };
                 match refusal {
                     None => return Ok(()),
-                    Some(Rejection::Detached { .. }) => return Err(Unattached::Detached),
-                    Some(passing) if is_passing(&passing) => Unattached::NotYet(passing.to_string()),
+                    Some(Rejection::Detached { .. }) => return Err(AttachError::Detached),
+                    Some(passing) if is_transient(&passing) => AttachError::NotYet(passing.to_string()),
                     // A restored ledger has sandboxes that ended long ago. An agent reports their ends once it has the
                     // list, and after its running sandboxes, so waiting here for its own would be in vain.
                     Some(Rejection::InUse { address, by, .. })
                         if in_use
                             && (by.node == call.agent.node
-                                || self.heard.is_early(call.term, self.silence(), Instant::now())) =>
+                                || self.last_seen.is_early_in_term(
+                                    call.term,
+                                    self.heartbeat_timeout(),
+                                    Instant::now(),
+                                )) =>
                     {
                         let why = format!("{address} is still attached to an earlier sandbox on Node {}", by.node);
-                        return Err(Unattached::NotYet(why));
+                        return Err(AttachError::NotYet(why));
                     }
                     // The previous Pod's DEL, or a pool that was made with the Pod, may be a moment late.
-                    Some(late @ (Rejection::InUse { .. } | Rejection::Unknown { .. })) => rejected(&late).into(),
+                    Some(late @ (Rejection::InUse { .. } | Rejection::Unknown { .. })) => {
+                        rejection_status(&late).into()
+                    }
                     Some(rejection) => {
                         return Err(self
                             .node
-                            .read(|it| conflicts::advice(it, &rejection))
-                            .map_or_else(|| rejected(&rejection), |advice| refused(&advice))
+                            .read(|it| conflicts::explain_rejection(it, &rejection))
+                            .map_or_else(|| rejection_status(&rejection), |advice| refused(&advice))
                             .into());
                     }
                 }
@@ -286,62 +306,71 @@ impl Agent for AgentService {
         &self,
         request: Request<v1::HeartbeatRequest>,
     ) -> Result<Response<v1::HeartbeatResponse>, Status> {
-        let call = self.admit(&request, request.get_ref().agent.as_ref())?;
+        let call = self.authorize_call(&request, request.get_ref().agent.as_ref())?;
         // A restored ledger may have as many attachments as the agent, but other ones.
-        let is_first = !self.heard.knows(call.term, &call.agent.node);
-        self.accept(&call).await?;
-        call.pods.node_problems.report(&call.agent.node, messages::problems(request.get_ref()), Instant::now());
+        let is_first = !self.last_seen.has_heartbeat(call.term, &call.agent.node);
+        self.register_agent(&call).await?;
+        call.pods.node_problems.report(
+            &call.agent.node,
+            messages::sanitize_problems(request.get_ref()),
+            Instant::now(),
+        );
         Ok(Response::new(self.node.read(|ledger| {
             let here = || ledger.tables().attachments_on(&call.agent.node);
             let listed = is_first || request.get_ref().recorded != Some(here().count() as u64);
-            let attachments = if listed { here().map(messages::recorded).collect() } else { Vec::new() };
-            let pause_ms = last_seen::pause(ledger.tables().agents().len()).as_millis().try_into().unwrap_or(u32::MAX);
+            let attachments = if listed { here().map(messages::encode_attachment).collect() } else { Vec::new() };
+            let pause_ms = last_seen::heartbeat_interval(ledger.tables().agents().len())
+                .as_millis()
+                .try_into()
+                .unwrap_or(u32::MAX);
             v1::HeartbeatResponse { listed, attachments, pause_ms }
         })))
     }
 
     async fn attach(&self, request: Request<v1::AttachRequest>) -> Result<Response<v1::AttachResponse>, Status> {
-        let call = self.admit(&request, request.get_ref().agent.as_ref())?;
-        let attach = messages::attach(&call.agent, request.get_ref()).map_err(invalid)?;
+        let call = self.authorize_call(&request, request.get_ref().agent.as_ref())?;
+        let attach = messages::parse_attach_request(&call.agent, request.get_ref()).map_err(invalid)?;
         let id = attach.id.clone();
         let mut response = v1::AttachResponse::default();
-        match self.record(&call, attach, request.get_ref().in_use).await {
+        match self.propose_attach(&call, attach, request.get_ref().in_use).await {
             Ok(()) => {
                 let row = self.node.read(|it| it.tables().attachments().get(&id).cloned());
-                let row = row.ok_or_else(|| rejected(&Rejection::Detached { id }))?;
-                (response.addresses, response.pod_uid) = (messages::addresses(&row), runtime_uid(&row.pod.uid).into());
+                let row = row.ok_or_else(|| rejection_status(&Rejection::Detached { id }))?;
+                (response.addresses, response.pod_uid) =
+                    (messages::encode_addresses(&row), runtime_uid(&row.pod.uid).into());
             }
-            Err(Unattached::Detached) if request.get_ref().can_rename => response.detached = true,
-            Err(Unattached::Detached) => return Err(rejected(&Rejection::Detached { id })),
-            Err(Unattached::NotYet(why)) => response.waits_for = why,
-            Err(Unattached::Failed(status)) => return Err(status),
+            Err(AttachError::Detached) if request.get_ref().can_rename => response.detached = true,
+            Err(AttachError::Detached) => return Err(rejection_status(&Rejection::Detached { id })),
+            Err(AttachError::NotYet(why)) => response.waits_for = why,
+            Err(AttachError::Failed(status)) => return Err(status),
         }
         Ok(Response::new(response))
     }
 
     async fn detach(&self, request: Request<v1::DetachRequest>) -> Result<Response<v1::DetachResponse>, Status> {
-        let call = self.admit(&request, request.get_ref().agent.as_ref())?;
+        let call = self.authorize_call(&request, request.get_ref().agent.as_ref())?;
         let ids = &request.get_ref().ids;
         if !(1..=DETACH_MAX).contains(&ids.len()) {
             return Err(invalid(Invalid::new("ids", ids.len(), format!("1 to {DETACH_MAX} attachments"))));
         }
         let mut actions = Vec::new();
         for id in ids {
-            let id = messages::id(&call.agent, id).map_err(|error| invalid(error.within("ids")))?;
+            let id = messages::parse_attachment_id(&call.agent, id).map_err(|error| invalid(error.within("ids")))?;
             actions.push(Action::Detach(Detach { id, boot: call.agent.boot.clone() }));
         }
-        let declines = self.node.read(|ledger| conflicts::declines(ledger, &actions, &request.get_ref().conflicts));
+        let declines =
+            self.node.read(|ledger| conflicts::build_decline_actions(ledger, &actions, &request.get_ref().conflicts));
         actions.extend(declines);
-        self.apply(&call, actions).await?;
+        self.propose_actions(&call, actions).await?;
         Ok(Response::new(v1::DetachResponse {}))
     }
 
     async fn leave(&self, request: Request<v1::LeaveRequest>) -> Result<Response<v1::LeaveResponse>, Status> {
-        let call = self.admit(&request, request.get_ref().agent.as_ref())?;
+        let call = self.authorize_call(&request, request.get_ref().agent.as_ref())?;
         let PutAgent { node, boot, .. } = call.agent.clone();
         let is_recorded = || self.node.read(|ledger| ledger.tables().agents().contains_key(&node));
         if is_recorded() {
-            self.apply(&call, [Action::DeleteAgent(DeleteAgent { node: node.clone(), boot })]).await?;
+            self.propose_actions(&call, [Action::DeleteAgent(DeleteAgent { node: node.clone(), boot })]).await?;
         }
         if is_recorded() {
             return Err(refused(&format!("Node {node} still has attachments")));

@@ -8,7 +8,7 @@ use holdfast_statemachine::command::{Labels, OwnerRef, ReleaseGrant};
 use holdfast_statemachine::row::PodRef;
 use holdfast_statemachine::{Action, Command, Source};
 
-use super::single::Served;
+use super::mock_replica::TestServer;
 use super::{explain, ip_pool, node};
 use crate::grpc::{Replica, lost_pod_addresses};
 
@@ -36,7 +36,7 @@ fn attach(node: &str, container: &str, pod: &str) -> Action {
 }
 
 /// Proposes inside the process, because `Propose` does not take the commands of agents.
-async fn apply(served: &Served, actions: Vec<Action>) {
+async fn apply(served: &TestServer, actions: Vec<Action>) {
     let command = |action| Command { source: Source::Kubernetes, only_in_term: None, action };
     let deadline = Instant::now() + Duration::from_secs(10);
     let proposed = served.replica.propose(actions.into_iter().map(command).collect(), deadline).await;
@@ -46,8 +46,8 @@ async fn apply(served: &Served, actions: Vec<Action>) {
 }
 
 /// The Pod `web` has 10.0.0.10 in two sandboxes on Node `a`, and the Pod `db` has 10.0.0.11 on Node `b`.
-async fn with_three_attachments() -> Served {
-    let served = Served::start().await;
+async fn with_three_attachments() -> TestServer {
+    let served = TestServer::start().await;
     let agent = |node: &str| Action::PutAgent(PutAgent { node: node.into(), machine: "m".into(), boot: "boot".into() });
     served.apply(&[ip_pool("p", "10.0.0.10", "10.0.0.19"), node("a", true), node("b", true)]).await;
     apply(&served, vec![agent("a"), agent("b")]).await;

@@ -10,7 +10,7 @@ use prost::bytes::{Buf, BufMut};
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::{Code, Request, Status};
 
-use super::single::{Fate, Served};
+use super::mock_replica::{InjectedFailure, TestServer};
 use super::{grant, ip_pool};
 use crate::wire::Wire;
 
@@ -30,30 +30,30 @@ fn dead_endpoint() -> String {
 
 #[tokio::test]
 async fn a_write_with_an_unknown_outcome_is_reported_and_not_retried() {
-    let served = Served::start().await;
-    served.replica.fate(&[Fate::AnswerLost]);
+    let served = TestServer::start().await;
+    served.replica.inject_failures(&[InjectedFailure::AnswerLost]);
     let answer = served.client().propose(propose(&[pool()])).await;
     assert_eq!(answer, Err(ClientError::FateUnknown { why: "leadership lost".into() }));
-    assert_eq!(served.replica.applied(), 1);
+    assert_eq!(served.replica.applied_count(), 1);
     assert_eq!(answer.map_err(|error| error.exit_code()), Err(4));
 }
 
 #[tokio::test]
 async fn retrying_a_write_with_an_unknown_outcome_is_idempotent() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     served.apply(&[pool()]).await;
-    served.replica.fate(&[Fate::AnswerLost]);
+    served.replica.inject_failures(&[InjectedFailure::AnswerLost]);
     let response =
         served.client().propose_repeatedly(propose(&[grant("vm", "p")])).await.expect("the second is answered");
-    assert_eq!(served.replica.applied(), 3);
+    assert_eq!(served.replica.applied_count(), 3);
     assert!(!response.results[0].changed, "{response:?}");
     assert_eq!(response.results[0].granted[0].first, "10.0.0.10");
 }
 
 #[tokio::test]
 async fn a_write_that_times_out_reports_an_unknown_outcome() {
-    let served = Served::start().await;
-    served.replica.fate(&[Fate::Stuck]);
+    let served = TestServer::start().await;
+    served.replica.inject_failures(&[InjectedFailure::Stuck]);
     let client = served.client().with_timeout(Duration::from_millis(500));
     let answer = client.propose(propose(&[pool()])).await;
     assert_eq!(answer, Err(ClientError::FateUnknown { why: "no answer by the deadline".into() }));
@@ -61,16 +61,16 @@ async fn a_write_that_times_out_reports_an_unknown_outcome() {
 
 #[tokio::test]
 async fn overload_is_reported_and_nothing_is_applied() {
-    let served = Served::start().await;
-    served.replica.fate(&[Fate::Overloaded]);
+    let served = TestServer::start().await;
+    served.replica.inject_failures(&[InjectedFailure::Overloaded]);
     let answer = served.client().propose(propose(&[pool()])).await;
     assert_eq!(answer, Err(ClientError::Overloaded { what: "waiting commands".into(), limit: 7 }));
-    assert_eq!(served.replica.applied(), 0);
+    assert_eq!(served.replica.applied_count(), 0);
 }
 
 #[tokio::test]
 async fn dead_endpoints_are_skipped() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     let dead = dead_endpoint();
     let client = Client::new([dead.clone(), served.address.to_string(), dead.clone()]).expect("endpoints");
     client.propose(propose(&[pool()])).await.expect("the second endpoint answers");
@@ -83,19 +83,19 @@ async fn dead_endpoints_are_skipped() {
 
 #[tokio::test]
 async fn calls_wait_for_a_leader_also_if_an_endpoint_is_dead() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     let dead = dead_endpoint();
     let client = Client::new([dead, served.address.to_string()]).expect("endpoints");
-    served.replica.fate(&[Fate::NoLeader; 3]);
+    served.replica.inject_failures(&[InjectedFailure::NoLeader; 3]);
     client.propose(propose(&[pool()])).await.expect("it is proposed again");
-    assert_eq!(served.replica.applied(), 1);
+    assert_eq!(served.replica.applied_count(), 1);
     served.replica.unconfirmed.store(3, Ordering::SeqCst);
     client.list_pools(v1::ListPoolsRequest::default()).await.expect("it is read again");
 }
 
 #[tokio::test]
 async fn an_invalid_field_is_named_by_its_path() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     let client = served.client();
     let mut request = propose(&[pool(), grant("vm", "p")]);
     let Some(v1::command::Action::Grant(wrong)) = &mut request.commands[1].action else { panic!("a grant") };
@@ -125,17 +125,17 @@ async fn an_invalid_field_is_named_by_its_path() {
     let (what, kind) = ("gone".to_owned(), "Node".to_owned());
     let answer = client.explain(v1::ExplainRequest { read: None, what, kind }).await;
     assert_eq!(answer, Err(ClientError::NotFound { kind: "Node".into(), name: "gone".into() }));
-    assert_eq!(served.replica.applied(), 0);
+    assert_eq!(served.replica.applied_count(), 0);
 }
 
 #[tokio::test]
 async fn an_oversized_request_is_rejected() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     let mut request = propose(&[pool()]);
     request.source = "x".repeat(5 << 20);
     let answer = served.client().propose(request).await;
     assert!(answer.is_err());
-    assert_eq!(served.replica.applied(), 0);
+    assert_eq!(served.replica.applied_count(), 0);
     served.client().list_pools(v1::ListPoolsRequest::default()).await.expect("the server goes on");
 }
 
@@ -180,7 +180,7 @@ impl Decoder for Raw {
 
 #[tokio::test]
 async fn garbage_bytes_get_an_error_and_change_nothing() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{}", served.address)).expect("a URL");
     let mut client = tonic::client::Grpc::new(endpoint.connect().await.expect("it listens"));
     let mut runner = TestRunner::deterministic();
@@ -198,5 +198,5 @@ async fn garbage_bytes_get_an_error_and_change_nothing() {
             }
         }
     }
-    assert_eq!(served.replica.applied(), 0);
+    assert_eq!(served.replica.applied_count(), 0);
 }

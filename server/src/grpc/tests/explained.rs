@@ -11,7 +11,7 @@ use holdfast_statemachine::outcome::Ineligible;
 use holdfast_statemachine::scheduler::Explanation;
 use holdfast_statemachine::{Action, Adopt, Command, Mode, PoolId, PoolKind, Source};
 
-use super::single::Served;
+use super::mock_replica::TestServer;
 use super::{egress, explain, external_pool, grant, ip_pool, node, reserve};
 use crate::grpc::{Replica, views};
 
@@ -30,7 +30,7 @@ fn pod_in(namespace: &str, name: &str, ordinal: Option<(StatefulSetId, u32)>, po
     Action::Grant(Grant { owner, kind: PoolKind::IpPool, pools: vec![pool.into()], addresses: Vec::new() })
 }
 
-async fn fill(served: &Served) {
+async fn fill(served: &TestServer) {
     let set = StatefulSetId { namespace: "default".into(), name: "web".into() };
     let Action::Reserve(web) = reserve("web", 2, "p") else { panic!("it reserves") };
     let web = Reserve { spec: ReserveSpec { headroom: 2, ..web.spec }, ..web };
@@ -63,7 +63,7 @@ async fn fill(served: &Served) {
 
 #[tokio::test]
 async fn everything_is_found_by_its_name() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     fill(&served).await;
     for (what, kind, text) in [
         ("10.0.0.10", "Address", "in IPPool p is held by StatefulSet default/web ordinal 0 since"),
@@ -97,7 +97,7 @@ async fn everything_is_found_by_its_name() {
 
 #[tokio::test]
 async fn all_objects_with_a_name_are_explained_unless_a_kind_is_given() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     fill(&served).await;
     let ask = async |what: &str, kind: &str| {
         let request = v1::ExplainRequest { read: None, what: what.to_owned(), kind: kind.to_owned() };
@@ -116,7 +116,7 @@ async fn all_objects_with_a_name_are_explained_unless_a_kind_is_given() {
 /// A name means the IPPool, or the ExternalIPPool if no IPPool has that name.
 #[tokio::test]
 async fn a_grant_needs_no_kind() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     served.apply(&[ip_pool("both", "10.0.3.10", "10.0.3.11"), external_pool("both", "198.51.100.0/30")]).await;
     served.apply(&[external_pool("uplink", "192.0.2.0/30")]).await;
     for (owner, pool, address) in [("vm-1", "both", "10.0.3.10"), ("vm-2", "uplink", "192.0.2.1")] {
@@ -140,7 +140,7 @@ fn set(name: &str) -> StatefulSetId {
 }
 
 /// Asserts that each name has one explanation, with this text.
-async fn expect(served: &Served, cases: &[(&str, &str)]) {
+async fn expect(served: &TestServer, cases: &[(&str, &str)]) {
     for (what, text) in cases {
         let found = explain(served, what).await;
         let [it] = found.as_slice() else { panic!("{what}: {found:#?}") };
@@ -150,7 +150,7 @@ async fn expect(served: &Served, cases: &[(&str, &str)]) {
 
 #[tokio::test]
 async fn an_unallocatable_address_is_explained() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     let Action::PutEgress(own) = egress("own", "x") else { panic!("it puts") };
     let items = vec![EgressItem { pool: None, address: Some("192.0.2.200".parse().expect("an address")) }];
     served
@@ -183,7 +183,7 @@ async fn an_unallocatable_address_is_explained() {
 
 #[tokio::test]
 async fn a_pod_without_an_address_shows_why_its_stateful_set_is_waiting() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     served.apply(&[reserve("web", 1, "p"), pod("web-0", Some((set("web"), 0)), "p")]).await;
     let (waits, why) = ("uses no address; the StatefulSet has been waiting since revision", "there is no IPPool p");
     expect(&served, &[("default/web-0", waits), ("default/web-0", why)]).await;
@@ -191,7 +191,7 @@ async fn a_pod_without_an_address_shows_why_its_stateful_set_is_waiting() {
 
 #[tokio::test]
 async fn a_retained_address_shows_its_expiry() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     let week = Retention::After(604_800_000);
     served
         .apply(&[
@@ -232,7 +232,7 @@ async fn a_retained_address_shows_its_expiry() {
 
 #[tokio::test]
 async fn previous_addresses_and_many_blocks_are_counted() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     let Action::PutPool(gaps) = ip_pool("gaps", "10.0.1.0", "10.0.1.0") else { panic!("it puts") };
     let single = |n: u32| RangeSpec::StartEnd(format!("10.0.1.{}", 2 * n).into(), format!("10.0.1.{}", 2 * n).into());
     let gaps = PutPool { ranges: (1..=12).map(single).collect(), ..gaps };
@@ -260,7 +260,7 @@ async fn previous_addresses_and_many_blocks_are_counted() {
 
 #[tokio::test]
 async fn a_pod_is_found_in_every_namespace() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     served.apply(&[ip_pool("p", "10.0.0.10", "10.0.0.19")]).await;
     served.apply(&[pod_in("tools", "shell", None, "p"), pod_in("lab", "probe", None, "p")]).await;
     expect(&served, &[("shell", "Pod tools/shell holds 10.0.0.10"), ("probe", "Pod lab/probe holds")]).await;
@@ -268,7 +268,7 @@ async fn a_pod_is_found_in_every_namespace() {
 
 #[tokio::test]
 async fn a_malformed_address_gets_a_correction() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     for what in ["::ffff:10.0.0.5", "10.0.0.5/32", "10.0.0.5/24"] {
         let request = v1::ExplainRequest { read: None, what: what.to_owned(), kind: String::new() };
         let refused = served.client().explain(request).await;
@@ -280,7 +280,7 @@ async fn a_malformed_address_gets_a_correction() {
 /// Beside Antrea, the ledger knows most Pods only from the lists of IPPools.
 #[tokio::test]
 async fn a_pod_that_antrea_gave_an_address_is_found() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     let entries =
         vec![Observed { address: "10.0.0.12".parse().expect("an address"), owner: "Pod db/pg".into(), ordinal: None }];
     let actions = [
@@ -301,5 +301,5 @@ async fn a_pod_that_antrea_gave_an_address_is_found() {
 fn a_node_that_is_not_on_the_ring_is_counted() {
     let nodes = vec![("a".into(), None), ("b".into(), Some(Ineligible::NotReady))];
     let nodes = Explanation { not_ready: 1, eligible: 1, nodes, ..Explanation::default() };
-    assert_eq!(views::unplaced(&nodes), "1 NotReady, 1 NotOnRing");
+    assert_eq!(views::format_ineligible_counts(&nodes), "1 NotReady, 1 NotOnRing");
 }

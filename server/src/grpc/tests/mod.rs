@@ -1,12 +1,12 @@
 //! The services, over gRPC on loopback.
 
 mod attachments;
+mod current_state;
 mod errors;
 mod explained;
 mod group;
-mod now;
+mod mock_replica;
 mod reads;
-mod single;
 mod tenants;
 mod watching;
 
@@ -17,7 +17,7 @@ use holdfast_statemachine::command::{
 };
 use holdfast_statemachine::{Action, PoolId, PoolKind};
 
-async fn explain(served: &single::Served, what: &str) -> Vec<v1::Explanation> {
+async fn explain(served: &mock_replica::TestServer, what: &str) -> Vec<v1::Explanation> {
     let request = v1::ExplainRequest { read: None, what: what.to_owned(), kind: String::new() };
     served.client().explain(request).await.expect("it is there").items
 }

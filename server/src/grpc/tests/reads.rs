@@ -13,7 +13,7 @@ use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;
 use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
 use tonic_reflection::pb::v1::{ServerReflectionRequest, ServerReflectionResponse};
 
-use super::single::Served;
+use super::mock_replica::TestServer;
 use super::{egress, explain, external_pool, grant, ip_pool, node, reserve};
 
 fn named(name: &str) -> v1::ListReservationsRequest {
@@ -24,14 +24,14 @@ fn of(kind: &str, name: &str) -> v1::Reference {
     v1::Reference { kind: kind.to_owned(), name: name.to_owned(), ..v1::Reference::default() }
 }
 
-async fn connect(served: &Served) -> Channel {
+async fn connect(served: &TestServer) -> Channel {
     let endpoint = Endpoint::from_shared(format!("http://{}", served.address)).expect("a URL");
     endpoint.connect().await.expect("it listens")
 }
 
 #[tokio::test]
 async fn health_says_serving_once_the_replica_is_ready() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     let mut health = HealthClient::new(connect(&served).await);
     for service in ["", "holdfast.v1.Ledger", "holdfast.v1.Cluster"] {
         let request = HealthCheckRequest { service: service.to_owned() };
@@ -46,7 +46,7 @@ async fn health_says_serving_once_the_replica_is_ready() {
 
 #[tokio::test]
 async fn reflection_lists_the_services_and_the_error_details() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     let mut reflection = ServerReflectionClient::new(connect(&served).await);
     let ask = |message_request| ServerReflectionRequest { host: String::new(), message_request: Some(message_request) };
     let requests = futures::stream::iter([
@@ -66,7 +66,7 @@ async fn reflection_lists_the_services_and_the_error_details() {
 
 #[tokio::test]
 async fn a_reservation_is_returned_whole_or_paginated() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     served.apply(&[ip_pool("p", "10.0.0.10", "10.0.0.19"), reserve("web", 5, "p"), reserve("large", 9, "p")]).await;
     let client = served.client();
     let whole = client.list_reservations(named("web")).await.expect("it answers").items.remove(0);
@@ -102,7 +102,7 @@ async fn a_reservation_is_returned_whole_or_paginated() {
 
 #[tokio::test]
 async fn ordinals_of_a_previous_stateful_set_show_their_retention_rule() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     let set = StatefulSetId { namespace: "default".into(), name: "web".into() };
     let pod = PodOwner {
         namespace: "default".into(),
@@ -131,7 +131,7 @@ async fn ordinals_of_a_previous_stateful_set_show_their_retention_rule() {
 
 #[tokio::test]
 async fn pages_of_grants_add_up_to_the_whole_list() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     served.apply(&[ip_pool("p", "10.0.1.0", "10.0.1.255"), ip_pool("q", "10.0.2.0", "10.0.2.9")]).await;
     let owners: Vec<_> = (0..25).map(|n| grant(&format!("vm-{n:02}"), "p")).collect();
     served.apply(&owners).await;
@@ -170,7 +170,7 @@ async fn pages_of_grants_add_up_to_the_whole_list() {
 
 #[tokio::test]
 async fn an_unassigned_egress_ip_is_explained_for_each_node() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     let actions =
         [node("a", true), node("b", false), external_pool("x", "192.0.2.0/29"), egress("e1", "x"), egress("e2", "x")];
     served.apply(&actions).await;
@@ -189,7 +189,7 @@ async fn an_unassigned_egress_ip_is_explained_for_each_node() {
 
 #[tokio::test]
 async fn history_lists_the_holders_of_an_address() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     served.apply(&[ip_pool("p", "10.0.0.10", "10.0.0.10"), grant("old", "p")]).await;
     let release = holdfast_statemachine::command::ReleaseGrant {
         owner: holdfast_statemachine::command::OwnerRef::Named("old".into()),
@@ -205,10 +205,10 @@ async fn history_lists_the_holders_of_an_address() {
 
 #[tokio::test]
 async fn exported_rows_equal_the_ledger() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     served.apply(&[ip_pool("p", "10.0.1.0", "10.0.9.255"), reserve("web", 1_500, "p"), node("a", true)]).await;
     // Work that one entry leaves to the next.
-    (0..10).for_each(|_| served.replica.entry());
+    (0..10).for_each(|_| served.replica.apply_empty_entry());
     let parts = served.client().export(v1::ExportRequest { read: None, rows: true }).await.expect("all rows");
     let header = parts[0].header.clone().expect("it is set");
     let rows = parts.iter().flat_map(|part| &part.items);
@@ -229,7 +229,7 @@ async fn exported_rows_equal_the_ledger() {
 
 #[tokio::test]
 async fn stale_reads_report_their_staleness_and_need_no_quorum() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     served.replica.unconfirmed.store(u64::MAX, Ordering::SeqCst);
     let client = served.client().with_timeout(Duration::from_millis(300));
     let read = Some(v1::Read { stale: true, ..v1::Read::default() });
@@ -242,7 +242,7 @@ async fn stale_reads_report_their_staleness_and_need_no_quorum() {
 
 #[tokio::test]
 async fn status_and_check_describe_the_replica() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     served.apply(&[ip_pool("p", "10.0.0.10", "10.0.0.19"), grant("vm", "p")]).await;
     let client = served.client();
     let status = client.status(v1::StatusRequest {}).await.expect("it answers");

@@ -8,7 +8,7 @@ use holdfast_statemachine::command::{
 };
 use holdfast_statemachine::row::PoolKind;
 
-use super::single::Served;
+use super::mock_replica::TestServer;
 use super::{explain, ip_pool, reserve};
 
 fn web() -> StatefulSetId {
@@ -17,7 +17,7 @@ fn web() -> StatefulSetId {
 
 #[tokio::test]
 async fn a_pool_shows_its_namespace_selector_and_top_namespaces() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     let Action::PutPool(put) = ip_pool("p", "10.0.0.10", "10.0.0.19") else { panic!("it puts") };
     let tenants = |namespaces: &str| Tenants { namespaces: namespaces.parse().expect("a selector"), quota: Some(3) };
     let for_all = PutPool { tenants: tenants(""), ..put.clone() };
@@ -38,7 +38,7 @@ async fn a_pool_shows_its_namespace_selector_and_top_namespaces() {
 
 #[tokio::test]
 async fn retained_addresses_are_listed_with_their_expiry_and_can_be_released() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     let Action::Reserve(reserve) = reserve("web", 1, "p") else { panic!("it reserves") };
     let spec = ReserveSpec { when_deleted: Retention::After(60_000), ..reserve.spec };
     let (namespace, name, uid) = ("default".into(), "web-0".into(), "pod".into());

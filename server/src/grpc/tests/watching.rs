@@ -1,6 +1,6 @@
 use holdfast_api::{ClientError, v1};
 
-use super::single::Served;
+use super::mock_replica::TestServer;
 use super::{grant, ip_pool};
 
 async fn collect(watch: &mut holdfast_api::client::Watch, until: u64) -> Vec<u64> {
@@ -16,7 +16,7 @@ async fn collect(watch: &mut holdfast_api::client::Watch, until: u64) -> Vec<u64
 
 #[tokio::test]
 async fn a_watch_delivers_every_change_once_across_a_restart() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     served.apply(&[ip_pool("p", "10.0.0.10", "10.0.0.99")]).await;
     let request = v1::WatchRequest { after_revision: Some(0), of: Vec::new() };
     let mut watch = served.client().watch(request);
@@ -25,7 +25,7 @@ async fn a_watch_delivers_every_change_once_across_a_restart() {
     served.apply(&[grant("a", "p"), grant("b", "p")]).await;
     let address = served.address.to_string();
     let replica = served.stop().await;
-    let served = Served::start_with(replica, &address).await;
+    let served = TestServer::start_with(replica, &address).await;
     served.apply(&[grant("c", "p")]).await;
     seen.extend(collect(&mut watch, served.revision()).await);
     assert_eq!(seen, (1..=served.revision()).collect::<Vec<u64>>());
@@ -33,7 +33,7 @@ async fn a_watch_delivers_every_change_once_across_a_restart() {
 
 #[tokio::test]
 async fn a_filtered_watch_skips_other_changes_and_still_advances() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     served.apply(&[ip_pool("p", "10.0.0.10", "10.0.0.99"), grant("a", "p"), grant("b", "p")]).await;
     let owner = v1::Reference { kind: "Owner".into(), name: "b".into(), ..v1::Reference::default() };
     let request = v1::WatchRequest { after_revision: Some(0), of: vec![owner] };
@@ -48,7 +48,7 @@ async fn a_filtered_watch_skips_other_changes_and_still_advances() {
 
 #[tokio::test]
 async fn a_watch_without_a_revision_starts_at_the_latest() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     served.apply(&[ip_pool("p", "10.0.0.10", "10.0.0.99")]).await;
     let mut watch = served.client().watch(v1::WatchRequest::default());
     let part = watch.next().await.expect("the first part");
@@ -57,7 +57,7 @@ async fn a_watch_without_a_revision_starts_at_the_latest() {
 
 #[tokio::test]
 async fn a_compacted_revision_is_reported_with_the_oldest_available() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     let settings = holdfast_statemachine::command::PutSettings { history_rows: Some(1_000), ..Default::default() };
     served.apply(&[holdfast_statemachine::Action::PutSettings(settings)]).await;
     served.apply(&[ip_pool("p", "10.0.1.0", "10.0.8.255")]).await;
@@ -75,7 +75,7 @@ async fn a_compacted_revision_is_reported_with_the_oldest_available() {
 
 #[tokio::test]
 async fn a_future_revision_is_rejected() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     let request = v1::WatchRequest { after_revision: Some(1), of: Vec::new() };
     let refused = served.client().watch(request).next().await;
     let expected = ClientError::Invalid {

@@ -28,22 +28,22 @@ fn name_hash(namespace: &str, name: &str) -> u64 {
 }
 
 /// Splits `NAME-ORDINAL`.
-fn told_by(name: &str) -> Option<(&str, u32)> {
+fn parse_statefulset_pod_name(name: &str) -> Option<(&str, u32)> {
     let (set, ordinal) = name.rsplit_once('-')?;
     Some((set, ordinal.parse().ok()?))
 }
 
-fn name_tells(pod: &PodRef, (id, ordinal): &Ordinal) -> bool {
-    pod.namespace == id.namespace && told_by(&pod.name) == Some((&id.name, *ordinal))
+fn name_encodes_ordinal(pod: &PodRef, (id, ordinal): &Ordinal) -> bool {
+    pod.namespace == id.namespace && parse_statefulset_pod_name(&pod.name) == Some((&id.name, *ordinal))
 }
 
-fn pod_of(tables: &Tables, at: &Ordinal) -> Option<PodRef> {
+fn bound_pod(tables: &Tables, at: &Ordinal) -> Option<PodRef> {
     Some(tables.ordinals().get(at)?.pod?.pod)
 }
 
 impl Bindings {
     pub(in crate::ledger) fn by_uid(&self, tables: &Tables, uid: &str) -> Option<Ordinal> {
-        self.by_uid.get(uid_hash(uid)).into_iter().find(|at| pod_of(tables, at).is_some_and(|pod| pod.uid == uid))
+        self.by_uid.get(uid_hash(uid)).into_iter().find(|at| bound_pod(tables, at).is_some_and(|pod| pod.uid == uid))
     }
 
     /// A Pod on several networks has several bindings: R24.2.
@@ -53,14 +53,15 @@ impl Bindings {
     }
 
     pub(in crate::ledger) fn by_name(&self, tables: &Tables, namespace: &str, name: &str) -> Option<Ordinal> {
-        let told = told_by(name).map(|(set, n)| (StatefulSetId { namespace: namespace.into(), name: set.into() }, n));
-        let mut candidates = told.into_iter().chain(self.by_name.get(name_hash(namespace, name)));
-        candidates.find(|at| pod_of(tables, at).is_some_and(|pod| pod.namespace == namespace && pod.name == name))
+        let parsed = parse_statefulset_pod_name(name)
+            .map(|(set, n)| (StatefulSetId { namespace: namespace.into(), name: set.into() }, n));
+        let mut candidates = parsed.into_iter().chain(self.by_name.get(name_hash(namespace, name)));
+        candidates.find(|at| bound_pod(tables, at).is_some_and(|pod| pod.namespace == namespace && pod.name == name))
     }
 
     pub(super) fn bind(&mut self, pod: &PodRef, at: &Ordinal) {
         self.by_uid.insert(uid_hash(&pod.uid), at);
-        if !name_tells(pod, at) {
+        if !name_encodes_ordinal(pod, at) {
             self.by_name.insert(name_hash(&pod.namespace, &pod.name), at);
         }
     }

@@ -29,7 +29,7 @@ pack_enum!(OwnerKey {
 });
 
 impl OwnerKey {
-    pub(in crate::ledger) fn of(holder: &Holder) -> OwnerKey {
+    pub(in crate::ledger) fn from_holder(holder: &Holder) -> OwnerKey {
         match holder {
             Holder::Ordinal { id, .. } => OwnerKey::Reservation(id.clone()),
             Holder::Named { name, .. } => OwnerKey::Named(name.clone()),
@@ -47,7 +47,7 @@ type ByOwner = PackedSet<(OwnerKey, IpAddr)>;
 const LOWEST: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
 fn addresses_of(all: &ByOwner, owner: OwnerKey) -> impl Iterator<Item = IpAddr> {
-    all.starting_at(&(owner.clone(), LOWEST)).take_while(move |(of, _)| *of == owner).map(|(_, address)| address)
+    all.iter_from(&(owner.clone(), LOWEST)).take_while(move |(of, _)| *of == owner).map(|(_, address)| address)
 }
 
 /// The allocated addresses by holder, and the cooling ones by previous holder.
@@ -62,18 +62,21 @@ pub(in crate::ledger) struct Holders {
 
 impl Holders {
     /// `None` if the reservation holds nothing.
-    pub(in crate::ledger) fn of(&self, id: &StatefulSetId) -> Option<&Holdings> {
+    pub(in crate::ledger) fn reservation_holdings(&self, id: &StatefulSetId) -> Option<&Holdings> {
         self.reservations.get(id)
     }
 
     /// The addresses of a named owner or a Pod outside reservations, ascending.
-    pub(in crate::ledger) fn of_owner(&self, owner: &OwnerKey) -> impl Iterator<Item = IpAddr> + '_ {
+    pub(in crate::ledger) fn owner_addresses(&self, owner: &OwnerKey) -> impl Iterator<Item = IpAddr> + '_ {
         addresses_of(&self.owners, owner.clone())
     }
 
     /// The addresses of all such owners from `first` on. Named owners sort before Pods.
-    pub(in crate::ledger) fn of_owners_from(&self, first: OwnerKey) -> impl Iterator<Item = (OwnerKey, IpAddr)> + '_ {
-        self.owners.starting_at(&(first, LOWEST))
+    pub(in crate::ledger) fn owner_addresses_from(
+        &self,
+        first: OwnerKey,
+    ) -> impl Iterator<Item = (OwnerKey, IpAddr)> + '_ {
+        self.owners.iter_from(&(first, LOWEST))
     }
 
     /// The namespaces of the Pods that hold addresses outside reservations, ascending. It looks up one Pod for each
@@ -81,7 +84,7 @@ impl Holders {
     pub(in crate::ledger) fn namespaces_of_pods(&self) -> Vec<Name> {
         let mut namespaces: Vec<Name> = Vec::new();
         let mut from = OwnerKey::Pod(Name::default(), Name::default());
-        while let Some((OwnerKey::Pod(namespace, _), _)) = self.of_owners_from(from).next() {
+        while let Some((OwnerKey::Pod(namespace, _), _)) = self.owner_addresses_from(from).next() {
             // No name has a control character, so no namespace lies between this one and the same with one behind it.
             from = OwnerKey::Pod(format!("{namespace}\0").into(), Name::default());
             namespaces.push(namespace);
@@ -90,7 +93,7 @@ impl Holders {
     }
 
     /// The addresses in cool-down that this owner held, ascending.
-    pub(in crate::ledger) fn cooling_for(&self, owner: &OwnerKey) -> Vec<IpAddr> {
+    pub(in crate::ledger) fn cooling_addresses_of(&self, owner: &OwnerKey) -> Vec<IpAddr> {
         addresses_of(&self.cooling, owner.clone()).collect()
     }
 
@@ -104,7 +107,7 @@ impl Holders {
                 holdings.insert(*ordinal, *former, address);
             }
             Holder::Egress { .. } | Holder::Observed { .. } => {}
-            Holder::Named { .. } | Holder::Pod { .. } => self.owners.insert(&(OwnerKey::of(holder), address)),
+            Holder::Named { .. } | Holder::Pod { .. } => self.owners.insert(&(OwnerKey::from_holder(holder), address)),
         }
     }
 
@@ -119,16 +122,16 @@ impl Holders {
                 }
             }
             Holder::Egress { .. } | Holder::Observed { .. } => {}
-            Holder::Named { .. } | Holder::Pod { .. } => self.owners.remove(&(OwnerKey::of(holder), address)),
+            Holder::Named { .. } | Holder::Pod { .. } => self.owners.remove(&(OwnerKey::from_holder(holder), address)),
         }
     }
 
-    pub(super) fn cool(&mut self, former: &Holder, address: IpAddr) {
-        self.cooling.insert(&(OwnerKey::of(former), address));
+    pub(super) fn start_cooling(&mut self, former: &Holder, address: IpAddr) {
+        self.cooling.insert(&(OwnerKey::from_holder(former), address));
     }
 
-    pub(super) fn uncool(&mut self, former: &Holder, address: IpAddr) {
-        self.cooling.remove(&(OwnerKey::of(former), address));
+    pub(super) fn end_cooling(&mut self, former: &Holder, address: IpAddr) {
+        self.cooling.remove(&(OwnerKey::from_holder(former), address));
     }
 }
 
@@ -158,22 +161,22 @@ impl Holdings {
     }
 
     /// The block of all current addresses of a family, if they are one.
-    pub(in crate::ledger) fn block(&self, family: Family) -> Option<Block> {
-        self.current[family as usize].block()
+    pub(in crate::ledger) fn single_block(&self, family: Family) -> Option<Block> {
+        self.current[family as usize].single_block()
     }
 
     /// The addresses of one ordinal, ascending.
-    pub(in crate::ledger) fn of_ordinal(&self, ordinal: u32) -> BTreeSet<IpAddr> {
+    pub(in crate::ledger) fn ordinal_addresses(&self, ordinal: u32) -> BTreeSet<IpAddr> {
         let current = self.current.iter().filter_map(|family| family.get(ordinal));
         let former = self.former.iter().filter_map(|family| family.get(&ordinal)).flatten().copied();
         current.chain(former).collect()
     }
 
     /// The ordinals from `first` on that hold anything, at most `most` of them.
-    pub(in crate::ledger) fn some_ordinals_from(&self, first: u32, most: usize) -> BTreeSet<u32> {
+    pub(in crate::ledger) fn ordinals_from(&self, first: u32, most: usize) -> BTreeSet<u32> {
         // The lowest ordinals of all are among the lowest of each map.
         let current =
-            self.current.iter().flat_map(|family| family.starting_at(first).take(most).map(|(ordinal, _)| ordinal));
+            self.current.iter().flat_map(|family| family.iter_from(first).take(most).map(|(ordinal, _)| ordinal));
         let former =
             self.former.iter().flat_map(|family| family.range(first..).take(most).map(|(ordinal, _)| *ordinal));
         current.chain(former).collect::<BTreeSet<u32>>().into_iter().take(most).collect()

@@ -38,7 +38,7 @@ use bindings::Bindings;
 use holders::Holders;
 use lost::LostPods;
 use sets::{insert_into, remove_from};
-use shares::Shares;
+use shares::NamespaceUsage;
 use spaces::{Spaces, Tail};
 use waiters::{Waiter, Waiters};
 use withheld::NodesByAddress;
@@ -51,7 +51,7 @@ pub(super) struct Derived {
     pub(super) holders: Holders,
     pub(super) bindings: Bindings,
     /// Each Namespace's usage of each pool.
-    pub(super) shares: Shares,
+    pub(super) shares: NamespaceUsage,
     /// The termination times of lost Pods.
     pub(super) lost: LostPods,
     /// The attachments of each address.
@@ -59,7 +59,7 @@ pub(super) struct Derived {
     /// The Nodes that have each address.
     pub(super) nodes_by_address: NodesByAddress,
     pub(super) deadlines: PackedSet<(Millis, Deadline)>,
-    pub(super) naming: Naming,
+    pub(super) pool_users: PoolUsers,
     /// Reservations with work that entries left to the next.
     pub(super) pending: BTreeSet<(Revision, StatefulSetId)>,
     /// Pools with work that entries left to the next.
@@ -92,21 +92,21 @@ pack_enum!(Deadline {
 
 /// The objects that reference each pool.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Naming(BTreeMap<PoolId, BTreeSet<PoolUser>>);
+pub(super) struct PoolUsers(BTreeMap<PoolId, BTreeSet<PoolUser>>);
 
-impl Naming {
+impl PoolUsers {
     /// Reservations by ID for an IPPool, and Egresses by creation key for an ExternalIPPool.
     pub(super) fn users(&self, pool: &PoolId) -> impl Iterator<Item = &PoolUser> {
         self.0.get(pool).into_iter().flatten()
     }
 
     /// The first user of a pool from this bound on.
-    pub(super) fn first(&self, pool: &PoolId, from: Bound<&PoolUser>) -> Option<PoolUser> {
+    pub(super) fn first_user_from(&self, pool: &PoolId, from: Bound<&PoolUser>) -> Option<PoolUser> {
         self.0.get(pool)?.range((from, Bound::Unbounded)).next().cloned()
     }
 
     /// Replaces a user's pool references.
-    fn change<'a>(
+    fn update_user<'a>(
         &mut self,
         kind: PoolKind,
         before: Option<(PoolUser, impl Iterator<Item = &'a Name>)>,
@@ -125,16 +125,16 @@ impl Naming {
 /// A row type that may feed indexes.
 pub(super) trait Derive: Kind {
     /// Handles a row's change from `old` to `new`. The tables already have the new one.
-    fn derive(derived: &mut Derived, tables: &Tables, key: &Self::Key, old: Option<&Self>, new: Option<&Self>);
+    fn update_indexes(derived: &mut Derived, tables: &Tables, key: &Self::Key, old: Option<&Self>, new: Option<&Self>);
 
     /// Saves memory for an unpacked row that is about to be put, by reusing equal names of other rows.
-    fn share_names(&mut self, _key: &mut Self::Key, _: &Tables) {}
+    fn intern_names(&mut self, _key: &mut Self::Key, _: &Tables) {}
 }
 
 macro_rules! nothing_is_derived_from {
     ($($row:ident),*) => { $(
         impl Derive for $row {
-            fn derive(_: &mut Derived, _: &Tables, _: &Self::Key, _: Option<&Self>, _: Option<&Self>) {}
+            fn update_indexes(_: &mut Derived, _: &Tables, _: &Self::Key, _: Option<&Self>, _: Option<&Self>) {}
         }
     )* };
 }
@@ -142,7 +142,7 @@ macro_rules! nothing_is_derived_from {
 nothing_is_derived_from!(PoolUse, EgressRest, RunningRow);
 
 impl Derive for Settings {
-    fn derive(derived: &mut Derived, tables: &Tables, (): &(), _: Option<&Settings>, _: Option<&Settings>) {
+    fn update_indexes(derived: &mut Derived, tables: &Tables, (): &(), _: Option<&Settings>, _: Option<&Settings>) {
         let settings = tables.settings();
         let scheduler = &mut derived.scheduler;
         scheduler.set_default_capacity(settings.default_capacity);
@@ -150,13 +150,19 @@ impl Derive for Settings {
         if scheduler.policy() != settings.policy {
             scheduler.set_policy(settings.policy);
             // R22.12
-            derived.follow_nodes(tables);
+            derived.sync_scheduler_nodes(tables);
         }
     }
 }
 
 impl Derive for PoolRow {
-    fn derive(derived: &mut Derived, tables: &Tables, pool: &PoolId, old: Option<&PoolRow>, new: Option<&PoolRow>) {
+    fn update_indexes(
+        derived: &mut Derived,
+        tables: &Tables,
+        pool: &PoolId,
+        old: Option<&PoolRow>,
+        new: Option<&PoolRow>,
+    ) {
         let before = old.map(|row| row.ranges.as_slice()).unwrap_or_default();
         let now = new.map(|row| row.ranges.as_slice()).unwrap_or_default();
         let remade = before != now;
@@ -164,26 +170,26 @@ impl Derive for PoolRow {
             derived.spaces.set_ranges(tables, pool, before, now);
         }
         if let Some(row) = new {
-            derived.spaces.set_leaving(pool, &leaving(tables, row));
-            derived.withhold_in(tables, pool);
+            derived.spaces.set_leaving(pool, &leaving_ranges(tables, row));
+            derived.update_withheld(tables, pool);
         }
         let (former_tenants, tenants) = (old.map(|row| &row.wanted.tenants), new.map(|row| &row.wanted.tenants));
         let is_let_otherwise = former_tenants != tenants;
         if is_let_otherwise {
             derived.shares.set_quota(pool, tenants.and_then(|tenants| tenants.quota));
         }
-        for user in derived.naming.users(pool).cloned().collect::<Vec<_>>() {
+        for user in derived.pool_users.users(pool).cloned().collect::<Vec<_>>() {
             match user {
                 PoolUser::Reservation(id) => {
                     if remade {
-                        derived.follow_blocks(tables, &id, &Family::ALL);
+                        derived.update_headroom(tables, &id, &Family::ALL);
                     }
                     // The family of a pool without ranges in effect is that of its wanted ones.
                     if remade || is_let_otherwise || now.is_empty() || old.is_none() {
-                        derived.look_at_reservation(tables, &id);
+                        derived.requeue_reservation(tables, &id);
                     }
                 }
-                PoolUser::Egress(created) => derived.look_at_items(tables, &created.name),
+                PoolUser::Egress(created) => derived.requeue_egress_items(tables, &created.name),
             }
         }
         if pool.kind == PoolKind::ExternalIpPool {
@@ -193,13 +199,13 @@ impl Derive for PoolRow {
             }
         }
         let since = |row: Option<&PoolRow>| row.and_then(|row| row.waiting.as_ref()).map(|(since, _)| *since);
-        derived.waiters.change(since(old), since(new), || Waiter::Pool(pool.clone()));
-        derived.waiters.pools_changed();
+        derived.waiters.update_waiter(since(old), since(new), || Waiter::Pool(pool.clone()));
+        derived.waiters.on_pools_changed();
     }
 }
 
 /// The addresses of a waiting pool that its wanted ranges do not have: R3.23.
-fn leaving(tables: &Tables, row: &PoolRow) -> Vec<crate::Range> {
+fn leaving_ranges(tables: &Tables, row: &PoolRow) -> Vec<crate::Range> {
     let mode = tables.adoption().map_or(crate::Mode::Standalone, |row| row.mode);
     let wanted = row.waiting.as_ref().and_then(|_| pool_spec::usable_in(mode, &row.wanted).ok());
     let Some(wanted) = wanted else { return Vec::new() };
@@ -207,18 +213,30 @@ fn leaving(tables: &Tables, row: &PoolRow) -> Vec<crate::Range> {
 }
 
 impl Derive for RetiredRow {
-    fn derive(derived: &mut Derived, _: &Tables, pool: &PoolId, old: Option<&RetiredRow>, new: Option<&RetiredRow>) {
+    fn update_indexes(
+        derived: &mut Derived,
+        _: &Tables,
+        pool: &PoolId,
+        old: Option<&RetiredRow>,
+        new: Option<&RetiredRow>,
+    ) {
         let ranges = |row: Option<&RetiredRow>| row.map(|row| row.ranges.clone()).unwrap_or_default();
         let (before, now) = (ranges(old), ranges(new));
         if before != now {
             derived.spaces.set_retired(pool, &before, &now);
-            derived.waiters.pools_changed();
+            derived.waiters.on_pools_changed();
         }
     }
 }
 
 impl Derive for PoolWork {
-    fn derive(derived: &mut Derived, _: &Tables, pool: &PoolId, old: Option<&PoolWork>, new: Option<&PoolWork>) {
+    fn update_indexes(
+        derived: &mut Derived,
+        _: &Tables,
+        pool: &PoolId,
+        old: Option<&PoolWork>,
+        new: Option<&PoolWork>,
+    ) {
         if let Some(row) = old {
             derived.pool_works.remove(&(row.since, pool.clone()));
         }
@@ -229,7 +247,7 @@ impl Derive for PoolWork {
 }
 
 impl Derive for GrantRow {
-    fn derive(
+    fn update_indexes(
         derived: &mut Derived,
         tables: &Tables,
         address: &IpAddr,
@@ -248,15 +266,15 @@ impl Derive for GrantRow {
                 // A held leaving address blocks the pool's range change, so other pools may no longer have to wait for
                 // it.
                 let waiting = tables.pools().get(&pool).and_then(|row| row.waiting.as_ref());
-                let is_leaving = || derived.spaces.pool(&pool).is_some_and(|space| space.is_leaving(*address));
+                let is_leaving = || derived.spaces.free_space(&pool).is_some_and(|space| space.is_leaving(*address));
                 if let Some((since, _)) = waiting.filter(|_| is_leaving()) {
-                    derived.waiters.kept(*since);
+                    derived.waiters.on_blocking_address_held(*since);
                 }
             }
         }
         let share =
             |row: Option<&GrantRow>| row.and_then(|row| Some((row.pool.clone(), row.holder.namespace()?.clone())));
-        derived.move_share(share(old), share(new));
+        derived.move_namespace_usage(share(old), share(new));
         if let Some(row) = old {
             derived.holders.remove(&row.holder, *address);
         }
@@ -271,17 +289,17 @@ impl Derive for GrantRow {
         let family = [Family::of(*address)];
         for id in before.iter().chain(now.iter().filter(|id| before.as_ref() != Some(id))) {
             let Some(row) = tables.reservations().get(id) else { continue };
-            derived.follow_blocks_of(tables, id, row, &family);
-            derived.look_at_waiting(row);
+            derived.update_headroom_from_row(tables, id, row, &family);
+            derived.requeue_if_waiting(row);
         }
         if [old, new].iter().flatten().any(|row| matches!(row.holder, Holder::Egress { .. })) {
-            derived.follow_egress_address(tables, *address);
+            derived.sync_scheduler_address(tables, *address);
         }
     }
 }
 
 impl Derive for CoolingRow {
-    fn derive(
+    fn update_indexes(
         derived: &mut Derived,
         tables: &Tables,
         address: &IpAddr,
@@ -292,31 +310,31 @@ impl Derive for CoolingRow {
             if let Some(until) = row.until {
                 derived.deadlines.remove(&(until, Deadline::CoolDown(*address)));
             }
-            derived.holders.uncool(&row.former, *address);
-            derived.spaces.uncool(*address, row);
+            derived.holders.end_cooling(&row.former, *address);
+            derived.spaces.end_cooling(*address, row);
         }
         if let Some(row) = new {
             if let Some(until) = row.until {
                 derived.deadlines.insert(&(until, Deadline::CoolDown(*address)));
             }
-            derived.holders.cool(&row.former, *address);
-            derived.spaces.cool(*address, row);
+            derived.holders.start_cooling(&row.former, *address);
+            derived.spaces.start_cooling(*address, row);
         }
         let closed = [old, new].map(|row| row.filter(|row| row.is_closed()));
         for row in closed.iter().flatten() {
             // Others may get a reopened address, and the previous holder may get a closed one.
             match &row.former {
-                Holder::Ordinal { id, .. } => derived.look_at_reservation(tables, id),
-                Holder::Egress { name } => derived.look_at_items(tables, name),
+                Holder::Ordinal { id, .. } => derived.requeue_reservation(tables, id),
+                Holder::Egress { name } => derived.requeue_egress_items(tables, name),
                 Holder::Named { .. } | Holder::Pod { .. } | Holder::Observed { .. } => {}
             }
         }
         // Nobody else gets a closed address, so it counts against its previous holder's quota: R20.4.
         let share =
             |row: Option<&CoolingRow>| row.and_then(|row| Some((row.pool.clone(), row.former.namespace()?.clone())));
-        derived.move_share(share(closed[0]), share(closed[1]));
+        derived.move_namespace_usage(share(closed[0]), share(closed[1]));
         if closed[0].is_some()
-            && let Some(pool) = derived.spaces.pool_with(*address).cloned()
+            && let Some(pool) = derived.spaces.pool_containing(*address).cloned()
         {
             derived.waiters.freed(&pool, *address);
         }
@@ -324,30 +342,42 @@ impl Derive for CoolingRow {
 }
 
 impl Derive for LostRow {
-    fn derive(derived: &mut Derived, tables: &Tables, address: &IpAddr, old: Option<&LostRow>, new: Option<&LostRow>) {
-        derived.lost.record(*address, old, new);
-        derived.look_at_lost(tables, *address);
+    fn update_indexes(
+        derived: &mut Derived,
+        tables: &Tables,
+        address: &IpAddr,
+        old: Option<&LostRow>,
+        new: Option<&LostRow>,
+    ) {
+        derived.lost.update_row(*address, old, new);
+        derived.update_lost_pod_deadline(tables, *address);
     }
 }
 
 impl Derive for AgentRow {
-    fn derive(derived: &mut Derived, tables: &Tables, node: &Name, _: Option<&AgentRow>, _: Option<&AgentRow>) {
-        derived.look_at_attachments(tables, node);
+    fn update_indexes(derived: &mut Derived, tables: &Tables, node: &Name, _: Option<&AgentRow>, _: Option<&AgentRow>) {
+        derived.update_attachment_deadline(tables, node);
     }
 }
 
 impl Derive for AttachmentRow {
-    fn derive(derived: &mut Derived, tables: &Tables, id: &AttachmentId, old: Option<&Self>, new: Option<&Self>) {
+    fn update_indexes(
+        derived: &mut Derived,
+        tables: &Tables,
+        id: &AttachmentId,
+        old: Option<&Self>,
+        new: Option<&Self>,
+    ) {
         for had in old.into_iter().flat_map(|row| &row.addresses) {
             derived.attached.remove(&(had.address, id.clone()));
         }
         for has in new.into_iter().flat_map(|row| &row.addresses) {
             derived.attached.insert((has.address, id.clone()));
         }
-        derived.look_at_attachments(tables, &id.node);
+        derived.update_attachment_deadline(tables, &id.node);
     }
 
-    fn share_names(&mut self, id: &mut AttachmentId, tables: &Tables) {
+    fn intern_names(&mut self, id: &mut AttachmentId, tables: &Tables) {
         let node = id.node.clone();
         let Some((other, row)) = tables.attachments_on(&node).next() else { return };
         let ours = [&mut id.node, &mut id.interface, &mut self.network, &mut self.boot, &mut self.pod.namespace];
@@ -359,7 +389,7 @@ impl Derive for AttachmentRow {
 }
 
 impl Derive for ReservationRow {
-    fn derive(
+    fn update_indexes(
         derived: &mut Derived,
         tables: &Tables,
         id: &StatefulSetId,
@@ -372,12 +402,12 @@ impl Derive for ReservationRow {
             let user = || PoolUser::Reservation(id.clone());
             let before = before.as_ref().map(|spec| (user(), spec.pools.iter()));
             let now = now.as_ref().map(|spec| (user(), spec.pools.iter()));
-            derived.naming.change(PoolKind::IpPool, before, now);
+            derived.pool_users.update_user(PoolKind::IpPool, before, now);
         }
         let is_to_plan =
             |row: Option<&ReservationRow>| row.and_then(|row| row.pending).is_some_and(|pending| pending.plan);
         if before != now || is_to_plan(old) != is_to_plan(new) {
-            derived.follow_blocks(tables, id, &Family::ALL);
+            derived.update_headroom(tables, id, &Family::ALL);
         }
         let pending = |row: Option<&ReservationRow>| row.and_then(|row| row.pending).map(|pending| pending.since);
         if let Some(since) = pending(old) {
@@ -387,13 +417,13 @@ impl Derive for ReservationRow {
             derived.pending.insert((since, id.clone()));
         }
         let since = |row: Option<&ReservationRow>| row.and_then(|row| row.waiting.as_ref()).map(|(since, _)| *since);
-        derived.waiters.change(since(old), since(new), || Waiter::Reservation(id.clone()));
-        derived.look_at_reservation(tables, id);
+        derived.waiters.update_waiter(since(old), since(new), || Waiter::Reservation(id.clone()));
+        derived.requeue_reservation(tables, id);
     }
 }
 
 impl Derive for OrdinalRow {
-    fn derive(
+    fn update_indexes(
         derived: &mut Derived,
         _: &Tables,
         key: &(StatefulSetId, u32),
@@ -421,43 +451,49 @@ impl Derive for OrdinalRow {
 }
 
 impl Derive for EgressRow {
-    fn derive(derived: &mut Derived, tables: &Tables, name: &Name, old: Option<&EgressRow>, new: Option<&EgressRow>) {
+    fn update_indexes(
+        derived: &mut Derived,
+        tables: &Tables,
+        name: &Name,
+        old: Option<&EgressRow>,
+        new: Option<&EgressRow>,
+    ) {
         let items = |row: Option<&EgressRow>| row.map(|row| row.items.clone()).unwrap_or_default();
         let (before, now) = (items(old), items(new));
         let created = |row: Option<&EgressRow>| row.map(|row| PoolUser::Egress(row.created.clone()));
         if before != now || created(old) != created(new) {
             let before = created(old).map(|user| (user, before.iter().filter_map(|item| item.pool.as_ref())));
             let now = created(new).map(|user| (user, now.iter().filter_map(|item| item.pool.as_ref())));
-            derived.naming.change(PoolKind::ExternalIpPool, before, now);
+            derived.pool_users.update_user(PoolKind::ExternalIpPool, before, now);
         }
         let since = |item: &EgressItemRow| item.waiting.as_ref().map(|(since, _)| *since);
         for item in &before {
-            derived.waiters.change(since(item), None, || Waiter::Item(name.clone(), 0));
+            derived.waiters.update_waiter(since(item), None, || Waiter::Item(name.clone(), 0));
         }
         for (position, item) in (0u32..).zip(&now) {
-            derived.waiters.change(None, since(item), || Waiter::Item(name.clone(), position));
+            derived.waiters.update_waiter(None, since(item), || Waiter::Item(name.clone(), position));
         }
         // A requested address blocks a pool's range change, but an automatically chosen one does not.
         for address in now.iter().filter_map(|item| item.chosen) {
             if before.iter().any(|item| item.asked == Some(address)) {
-                derived.waiters.keeps_no_more(address);
+                derived.waiters.on_address_stops_blocking(address);
             }
         }
         let named = before.iter().chain(&now).flat_map(|item| [item.asked, item.chosen]).flatten();
         for address in named.collect::<BTreeSet<IpAddr>>() {
-            derived.follow_egress_address(tables, address);
+            derived.sync_scheduler_address(tables, address);
         }
     }
 }
 
 impl Derive for EgressSpread {
-    fn derive(derived: &mut Derived, _: &Tables, egress: &Name, _: Option<&Self>, new: Option<&Self>) {
+    fn update_indexes(derived: &mut Derived, _: &Tables, egress: &Name, _: Option<&Self>, new: Option<&Self>) {
         derived.scheduler.set_zonal(egress, new.is_some());
     }
 }
 
 impl Derive for PlacementRow {
-    fn derive(
+    fn update_indexes(
         derived: &mut Derived,
         _: &Tables,
         address: &IpAddr,
@@ -469,47 +505,59 @@ impl Derive for PlacementRow {
 }
 
 impl Derive for NodeRow {
-    fn derive(derived: &mut Derived, tables: &Tables, name: &Name, old: Option<&NodeRow>, new: Option<&NodeRow>) {
-        for address in derived.lost.node(name, old, new) {
-            derived.look_at_lost(tables, address);
+    fn update_indexes(
+        derived: &mut Derived,
+        tables: &Tables,
+        name: &Name,
+        old: Option<&NodeRow>,
+        new: Option<&NodeRow>,
+    ) {
+        for address in derived.lost.update_node(name, old, new) {
+            derived.update_lost_pod_deadline(tables, address);
         }
         match new {
-            Some(_) => derived.follow_node(tables, name),
+            Some(_) => derived.sync_scheduler_node(tables, name),
             None => derived.scheduler.remove_node(name),
         }
     }
 }
 
 impl Derive for Liveness {
-    fn derive(derived: &mut Derived, tables: &Tables, (): &(), _: Option<&Self>, _: Option<&Self>) {
-        derived.follow_nodes(tables);
+    fn update_indexes(derived: &mut Derived, tables: &Tables, (): &(), _: Option<&Self>, _: Option<&Self>) {
+        derived.sync_scheduler_nodes(tables);
     }
 }
 
 impl Derive for Session {
-    fn derive(derived: &mut Derived, tables: &Tables, node: &Name, _: Option<&Self>, _: Option<&Self>) {
-        derived.follow_node(tables, node);
+    fn update_indexes(derived: &mut Derived, tables: &Tables, node: &Name, _: Option<&Self>, _: Option<&Self>) {
+        derived.sync_scheduler_node(tables, node);
     }
 }
 
 impl Derive for ExclusionRow {
-    fn derive(derived: &mut Derived, tables: &Tables, node: &Name, _: Option<&Self>, _: Option<&Self>) {
-        derived.follow_node(tables, node);
+    fn update_indexes(derived: &mut Derived, tables: &Tables, node: &Name, _: Option<&Self>, _: Option<&Self>) {
+        derived.sync_scheduler_node(tables, node);
     }
 }
 
 impl Derive for Witnesses {
-    fn derive(_: &mut Derived, _: &Tables, (): &(), _: Option<&Self>, _: Option<&Self>) {}
+    fn update_indexes(_: &mut Derived, _: &Tables, (): &(), _: Option<&Self>, _: Option<&Self>) {}
 }
 
 impl Derive for AdoptionRow {
-    fn derive(derived: &mut Derived, tables: &Tables, (): &(), old: Option<&AdoptionRow>, new: Option<&AdoptionRow>) {
+    fn update_indexes(
+        derived: &mut Derived,
+        tables: &Tables,
+        (): &(),
+        old: Option<&AdoptionRow>,
+        new: Option<&AdoptionRow>,
+    ) {
         if old.map(|row| row.mode) != new.map(|row| row.mode) {
-            derived.withhold_in_all(tables);
+            derived.update_all_withheld(tables);
         }
         // No address is chosen while an adoption is in progress, so what waiters wait for may be different now.
         if old.map(|row| row.complete) != new.map(|row| row.complete) {
-            derived.waiters.look_at_all();
+            derived.waiters.requeue_all();
         }
     }
 }
@@ -521,13 +569,13 @@ impl Derived {
     }
 
     /// Moves one address from one Namespace's usage of a pool to another's.
-    fn move_share(&mut self, before: Option<(PoolId, Name)>, now: Option<(PoolId, Name)>) {
+    fn move_namespace_usage(&mut self, before: Option<(PoolId, Name)>, now: Option<(PoolId, Name)>) {
         if before == now {
             return;
         }
         if let Some((pool, namespace)) = before {
             self.shares.remove(&pool, &namespace);
-            self.waiters.share_freed(pool, namespace);
+            self.waiters.on_quota_freed(pool, namespace);
         }
         if let Some((pool, namespace)) = now {
             self.shares.add(&pool, &namespace);
@@ -535,7 +583,7 @@ impl Derived {
     }
 
     /// R21.18
-    fn look_at_attachments(&mut self, tables: &Tables, node: &Name) {
+    fn update_attachment_deadline(&mut self, tables: &Tables, node: &Name) {
         let deadline = (0, Deadline::Attachments(node.clone()));
         if !tables.agents().contains_key(node) && tables.attachments_on(node).next().is_some() {
             self.deadlines.insert(&deadline);
@@ -544,8 +592,8 @@ impl Derived {
         }
     }
 
-    fn look_at_lost(&mut self, tables: &Tables, address: IpAddr) {
-        let (before, now) = self.lost.look_at(tables, address);
+    fn update_lost_pod_deadline(&mut self, tables: &Tables, address: IpAddr) {
+        let (before, now) = self.lost.refresh_deadline(tables, address);
         if before == now {
             return;
         }
@@ -558,34 +606,46 @@ impl Derived {
     }
 
     /// Updates the headroom after a reservation's blocks.
-    fn follow_blocks(&mut self, tables: &Tables, id: &StatefulSetId, families: &[Family]) {
+    fn update_headroom(&mut self, tables: &Tables, id: &StatefulSetId, families: &[Family]) {
         match tables.reservations().get(id) {
-            Some(row) => self.follow_blocks_of(tables, id, row, families),
+            Some(row) => self.update_headroom_from_row(tables, id, row, families),
             None => families.iter().for_each(|family| self.spaces.set_tail(id, *family, None)),
         }
     }
 
-    fn follow_blocks_of(&mut self, tables: &Tables, id: &StatefulSetId, row: &ReservationRow, families: &[Family]) {
+    fn update_headroom_from_row(
+        &mut self,
+        tables: &Tables,
+        id: &StatefulSetId,
+        row: &ReservationRow,
+        families: &[Family],
+    ) {
         for family in families {
-            let tail = self.tail(tables, id, row, *family);
+            let tail = self.compute_headroom_tail(tables, id, row, *family);
             self.spaces.set_tail(id, *family, tail);
         }
     }
 
     /// Where a reservation's headroom begins in a family, and how much it wants: R4.10, R4.11, R18.19.
-    fn tail(&self, tables: &Tables, id: &StatefulSetId, row: &ReservationRow, family: Family) -> Option<Tail> {
+    fn compute_headroom_tail(
+        &self,
+        tables: &Tables,
+        id: &StatefulSetId,
+        row: &ReservationRow,
+        family: Family,
+    ) -> Option<Tail> {
         let spec = row.spec.as_ref()?;
         let is_to_plan = row.pending.is_some_and(|pending| pending.plan);
         if spec.headroom == 0 && !is_to_plan {
             return None;
         }
-        let held = self.holders.of(id)?;
-        let block = held.block(family)?;
+        let held = self.holders.reservation_holdings(id)?;
+        let block = held.single_block(family)?;
         // Addresses that are still to be granted are kept free like headroom.
         let left = if is_to_plan { spec.replicas.saturating_sub(held.len(family)) } else { 0 };
         let want = spec.headroom.saturating_add(left);
         let pool = &tables.grants().get(&block.first)?.pool;
-        let in_one_range = self.spaces.pool(pool)?.range_of(block.first)?.contains(block.last);
+        let in_one_range = self.spaces.free_space(pool)?.range_of(block.first)?.contains(block.last);
         (want > 0 && in_one_range && pool.kind == PoolKind::IpPool && spec.pools.contains(&pool.name)).then(|| Tail {
             pool: pool.clone(),
             last: block.last,
@@ -593,7 +653,7 @@ impl Derived {
         })
     }
 
-    fn follow_node(&mut self, tables: &Tables, name: &Name) {
+    fn sync_scheduler_node(&mut self, tables: &Tables, name: &Name) {
         let Some((row, life)) = tables.nodes().get(name).zip(tables.life(name)) else { return };
         let excluded = tables.excluded(name).cloned().unwrap_or_default();
         let input =
@@ -601,15 +661,15 @@ impl Derived {
         self.scheduler.put_node(name, input);
     }
 
-    fn follow_nodes(&mut self, tables: &Tables) {
+    fn sync_scheduler_nodes(&mut self, tables: &Tables) {
         for name in tables.nodes().keys() {
-            self.follow_node(tables, name);
+            self.sync_scheduler_node(tables, name);
         }
     }
 
     /// Notifies the scheduler of an address that an Egress holds, or no longer holds.
-    fn follow_egress_address(&mut self, tables: &Tables, address: IpAddr) {
-        let input = egress_address(tables, address);
+    fn sync_scheduler_address(&mut self, tables: &Tables, address: IpAddr) {
+        let input = scheduler_input_for(tables, address);
         if self.scheduler.declared(address) == input {
             return;
         }
@@ -623,26 +683,26 @@ impl Derived {
     }
 
     /// Has a pending reservation retried, because its needs may have changed.
-    fn look_at_reservation(&mut self, tables: &Tables, id: &StatefulSetId) {
-        tables.reservations().get(id).into_iter().for_each(|row| self.look_at_waiting(row));
+    fn requeue_reservation(&mut self, tables: &Tables, id: &StatefulSetId) {
+        tables.reservations().get(id).into_iter().for_each(|row| self.requeue_if_waiting(row));
     }
 
-    fn look_at_waiting(&mut self, row: &ReservationRow) {
+    fn requeue_if_waiting(&mut self, row: &ReservationRow) {
         if let Some((since, _)) = &row.waiting {
-            self.waiters.look_at(*since);
+            self.waiters.requeue(*since);
         }
     }
 
-    fn look_at_items(&mut self, tables: &Tables, egress: &Name) {
+    fn requeue_egress_items(&mut self, tables: &Tables, egress: &Name) {
         let items = tables.egresses().get(egress).into_iter().flat_map(|row| &row.items);
         for (since, _) in items.filter_map(|item| item.waiting.as_ref()) {
-            self.waiters.look_at(*since);
+            self.waiters.requeue(*since);
         }
     }
 }
 
 /// The scheduler's input for an address, without its placement. `None` unless an Egress holds it for one of its items.
-fn egress_address(tables: &Tables, address: IpAddr) -> Option<AddressInput> {
+fn scheduler_input_for(tables: &Tables, address: IpAddr) -> Option<AddressInput> {
     let grant = tables.grants().get(&address)?;
     let Holder::Egress { name } = &grant.holder else { return None };
     let row = tables.egresses().get(name)?;

@@ -39,22 +39,22 @@ impl Runs {
     }
 
     pub(in crate::ledger) fn get(&self, ordinal: u32) -> Option<IpAddr> {
-        Some(self.block_of(ordinal)?.address(ordinal))
+        Some(self.block_containing(ordinal)?.address(ordinal))
     }
 
-    fn block_of(&self, ordinal: u32) -> Option<Block> {
+    fn block_containing(&self, ordinal: u32) -> Option<Block> {
         let (_, block) = self.blocks.range(..=ordinal).next_back()?;
         (ordinal <= block.last_ordinal).then_some(*block)
     }
 
     /// The block of all addresses, if they are one.
-    pub(in crate::ledger) fn block(&self) -> Option<Block> {
+    pub(in crate::ledger) fn single_block(&self) -> Option<Block> {
         self.blocks.values().next().copied().filter(|_| self.blocks.len() == 1)
     }
 
     /// The ordinals from `first` on, ascending, with their addresses.
-    pub(in crate::ledger) fn starting_at(&self, first: u32) -> impl Iterator<Item = (u32, IpAddr)> + '_ {
-        let from = self.block_of(first).map_or(first, |block| block.first_ordinal);
+    pub(in crate::ledger) fn iter_from(&self, first: u32) -> impl Iterator<Item = (u32, IpAddr)> + '_ {
+        let from = self.block_containing(first).map_or(first, |block| block.first_ordinal);
         self.blocks.range(from..).flat_map(move |(_, block)| {
             (first.max(block.first_ordinal)..=block.last_ordinal).map(|ordinal| (ordinal, block.address(ordinal)))
         })
@@ -64,7 +64,7 @@ impl Runs {
     pub(in crate::ledger) fn insert(&mut self, ordinal: u32, address: IpAddr) {
         self.remove(ordinal);
         let mut block = Block { first: address, last: address, first_ordinal: ordinal, last_ordinal: ordinal };
-        let around = [ordinal.checked_sub(1), ordinal.checked_add(1)].map(|other| self.block_of(other?));
+        let around = [ordinal.checked_sub(1), ordinal.checked_add(1)].map(|other| self.block_containing(other?));
         if let Some(before) = around[0].filter(|before| before.is_continued_by(block)) {
             block = Block { first: before.first, first_ordinal: before.first_ordinal, ..block };
         }
@@ -77,7 +77,7 @@ impl Runs {
     }
 
     pub(super) fn remove(&mut self, ordinal: u32) {
-        let Some(block) = self.block_of(ordinal) else { return };
+        let Some(block) = self.block_containing(ordinal) else { return };
         self.blocks.remove(&block.first_ordinal);
         if block.first_ordinal < ordinal {
             let last_ordinal = ordinal - 1;
@@ -113,7 +113,7 @@ mod tests {
                     map.remove(&ordinal);
                 }
                 prop_assert_eq!((runs.len() as usize, runs.get(ordinal)), (map.len(), map.get(&ordinal).copied()));
-                prop_assert!(runs.starting_at(ordinal).eq(map.clone().split_off(&ordinal)));
+                prop_assert!(runs.iter_from(ordinal).eq(map.clone().split_off(&ordinal)));
                 let all: Vec<(u128, u128)> = map.iter().map(|(at, address)| ((*at).into(), number(*address))).collect();
                 let breaks = all.windows(2).filter(|pair| (pair[0].0 + 1, pair[0].1 + 1) != pair[1]).count();
                 prop_assert_eq!(runs.blocks.len(), breaks + usize::from(!all.is_empty()));

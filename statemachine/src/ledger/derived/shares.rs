@@ -7,24 +7,24 @@ use crate::object::PoolId;
 
 /// The Namespaces' usage of pools, and the pools' quotas.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(in crate::ledger) struct Shares {
+pub(in crate::ledger) struct NamespaceUsage {
     /// No number is 0, and no map is empty.
     held: BTreeMap<PoolId, BTreeMap<Name, u64>>,
     quotas: BTreeMap<PoolId, u32>,
 }
 
-impl Shares {
+impl NamespaceUsage {
     pub(in crate::ledger) fn held(&self, pool: &PoolId, namespace: &Name) -> u64 {
         self.held.get(pool).and_then(|held| held.get(namespace)).copied().unwrap_or(0)
     }
 
-    pub(in crate::ledger) fn left(&self, pool: &PoolId, namespace: &Name) -> u128 {
+    pub(in crate::ledger) fn remaining_quota(&self, pool: &PoolId, namespace: &Name) -> u128 {
         let left = |quota: &u32| u64::from(*quota).saturating_sub(self.held(pool, namespace));
         self.quotas.get(pool).map_or(u128::MAX, |quota| left(quota).into())
     }
 
     /// The Namespaces that hold addresses of a pool, and how many each holds.
-    pub(in crate::ledger) fn of_pool(&self, pool: &PoolId) -> impl Iterator<Item = (&Name, u64)> {
+    pub(in crate::ledger) fn usage_by_namespace(&self, pool: &PoolId) -> impl Iterator<Item = (&Name, u64)> {
         self.held.get(pool).into_iter().flatten().map(|(namespace, held)| (namespace, *held))
     }
 

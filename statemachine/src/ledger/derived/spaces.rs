@@ -15,11 +15,11 @@ pub(in crate::ledger) struct Spaces {
     /// The space of each pool that has ranges in effect.
     pools: BTreeMap<PoolId, FreeSpace>,
     /// The ranges in effect of all pools.
-    in_force: RangeMap,
+    effective: RangeMap,
     /// The ranges of all retired pools.
     retired: RangeMap,
     /// Held addresses outside the ranges in effect of their pool. They belong to its retired row.
-    strays: BTreeMap<PoolId, BTreeSet<IpAddr>>,
+    retired_addresses: BTreeMap<PoolId, BTreeSet<IpAddr>>,
     /// The ends of blocks that want headroom after them, by reservation and family.
     tails: BTreeMap<(StatefulSetId, Family), Tail>,
 }
@@ -33,46 +33,46 @@ pub(super) struct Tail {
 }
 
 impl Spaces {
-    pub(in crate::ledger) fn pool(&self, pool: &PoolId) -> Option<&FreeSpace> {
+    pub(in crate::ledger) fn free_space(&self, pool: &PoolId) -> Option<&FreeSpace> {
         self.pools.get(pool)
     }
 
-    pub(in crate::ledger) fn pool_at(&self, address: IpAddr) -> Option<&FreeSpace> {
-        self.pools.get(self.in_force.at(address)?)
+    pub(in crate::ledger) fn free_space_containing(&self, address: IpAddr) -> Option<&FreeSpace> {
+        self.pools.get(self.effective.pool_containing(address)?)
     }
 
-    pub(in crate::ledger) fn pool_with(&self, address: IpAddr) -> Option<&PoolId> {
-        self.in_force.at(address)
+    pub(in crate::ledger) fn pool_containing(&self, address: IpAddr) -> Option<&PoolId> {
+        self.effective.pool_containing(address)
     }
 
-    pub(in crate::ledger) fn is_live(&self, pool: &PoolId, address: IpAddr) -> bool {
+    pub(in crate::ledger) fn is_in_effective_ranges(&self, pool: &PoolId, address: IpAddr) -> bool {
         self.pools.get(pool).is_some_and(|space| space.range_of(address).is_some())
     }
 
-    pub(in crate::ledger) fn is_anywhere(&self, address: IpAddr) -> bool {
-        self.in_force.at(address).is_some() || self.retired.at(address).is_some()
+    pub(in crate::ledger) fn is_in_any_pool(&self, address: IpAddr) -> bool {
+        self.effective.pool_containing(address).is_some() || self.retired.pool_containing(address).is_some()
     }
 
     /// The held addresses of the retired row of this name, ascending.
-    pub(in crate::ledger) fn strays(&self, pool: &PoolId) -> impl Iterator<Item = IpAddr> + '_ {
-        self.strays.get(pool).into_iter().flatten().copied()
+    pub(in crate::ledger) fn retired_addresses(&self, pool: &PoolId) -> impl Iterator<Item = IpAddr> + '_ {
+        self.retired_addresses.get(pool).into_iter().flatten().copied()
     }
 
-    pub(in crate::ledger) fn strays_len(&self, pool: &PoolId) -> u64 {
-        self.strays.get(pool).map_or(0, |held| held.len() as u64)
+    pub(in crate::ledger) fn count_retired_addresses(&self, pool: &PoolId) -> u64 {
+        self.retired_addresses.get(pool).map_or(0, |held| held.len() as u64)
     }
 
     /// The pools with held addresses outside their ranges in effect.
-    pub(in crate::ledger) fn pools_with_strays(&self) -> impl Iterator<Item = &PoolId> {
-        self.strays.keys()
+    pub(in crate::ledger) fn pools_with_retired_addresses(&self) -> impl Iterator<Item = &PoolId> {
+        self.retired_addresses.keys()
     }
 
-    pub(in crate::ledger) fn pools_in(&self, range: Range) -> impl Iterator<Item = &PoolId> {
-        self.in_force.in_range(range)
+    pub(in crate::ledger) fn pools_overlapping(&self, range: Range) -> impl Iterator<Item = &PoolId> {
+        self.effective.pools_overlapping(range)
     }
 
-    pub(in crate::ledger) fn retired_in(&self, range: Range) -> impl Iterator<Item = &PoolId> {
-        self.retired.in_range(range)
+    pub(in crate::ledger) fn retired_pools_overlapping(&self, range: Range) -> impl Iterator<Item = &PoolId> {
+        self.retired.pools_overlapping(range)
     }
 
     /// The headroom of a reservation in a family.
@@ -90,28 +90,32 @@ impl Spaces {
     pub(super) fn hold(&mut self, pool: &PoolId, address: IpAddr) {
         match self.pools.get_mut(pool).filter(|space| space.range_of(address).is_some()) {
             Some(space) => drop(space.hold(address)),
-            None => insert_into(&mut self.strays, pool, address),
+            None => insert_into(&mut self.retired_addresses, pool, address),
         }
     }
 
     pub(super) fn release(&mut self, pool: &PoolId, address: IpAddr) {
         match self.pools.get_mut(pool).filter(|space| space.range_of(address).is_some()) {
             Some(space) => drop(space.release(address)),
-            None => remove_from(&mut self.strays, pool, &address),
+            None => remove_from(&mut self.retired_addresses, pool, &address),
         }
     }
 
-    pub(super) fn cool(&mut self, address: IpAddr, row: &CoolingRow) {
-        let pool = self.in_force.at(address);
-        pool.and_then(|pool| self.pools.get_mut(pool)).into_iter().for_each(|space| cool(space, address, row));
+    pub(super) fn start_cooling(&mut self, address: IpAddr, row: &CoolingRow) {
+        let pool = self.effective.pool_containing(address);
+        pool.and_then(|pool| self.pools.get_mut(pool))
+            .into_iter()
+            .for_each(|space| mark_cooling_or_closed(space, address, row));
     }
 
-    pub(super) fn uncool(&mut self, address: IpAddr, row: &CoolingRow) {
-        let Some(space) = self.in_force.at(address).and_then(|pool| self.pools.get_mut(pool)) else { return };
+    pub(super) fn end_cooling(&mut self, address: IpAddr, row: &CoolingRow) {
+        let Some(space) = self.effective.pool_containing(address).and_then(|pool| self.pools.get_mut(pool)) else {
+            return;
+        };
         if row.is_closed() {
             space.reopen(address);
         } else {
-            space.uncool(address, row.since);
+            space.end_cooling(address, row.since);
         }
     }
 
@@ -121,7 +125,7 @@ impl Spaces {
         let old = match (&tail, self.tails.get_mut(&key)) {
             (None, None) => return,
             (None, Some(_)) => self.tails.remove(&key),
-            (Some(tail), Some(standing)) => Some(std::mem::replace(standing, tail.clone())),
+            (Some(tail), Some(previous)) => Some(std::mem::replace(previous, tail.clone())),
             (Some(tail), None) => self.tails.insert(key, tail.clone()),
         };
         if let Some(old) = old
@@ -160,21 +164,21 @@ impl Spaces {
     /// Rebuilds a pool's free space from its held and cooling addresses. The caller must set the tails of its blocks
     /// again.
     pub(super) fn set_ranges(&mut self, tables: &Tables, pool: &PoolId, before: &[Range], now: &[Range]) {
-        self.in_force.replace(before, now, pool);
-        let mut held: BTreeSet<IpAddr> = self.strays.remove(pool).unwrap_or_default();
+        self.effective.replace(before, now, pool);
+        let mut held: BTreeSet<IpAddr> = self.retired_addresses.remove(pool).unwrap_or_default();
         for range in before {
             let inside = tables.grants().range(range.first()..=range.last());
             held.extend(inside.filter(|(_, grant)| grant.pool == *pool).map(|(address, _)| address));
         }
         let mut space = FreeSpace::new(now);
-        let strays: BTreeSet<IpAddr> =
+        let retired_addresses: BTreeSet<IpAddr> =
             held.into_iter().filter(|address| space.range_of(*address).is_none() || !space.hold(*address)).collect();
-        if !strays.is_empty() {
-            self.strays.insert(pool.clone(), strays);
+        if !retired_addresses.is_empty() {
+            self.retired_addresses.insert(pool.clone(), retired_addresses);
         }
         for range in now {
             for (address, row) in tables.cooling().range(range.first()..=range.last()) {
-                cool(&mut space, address, &row);
+                mark_cooling_or_closed(&mut space, address, &row);
             }
         }
         if now.is_empty() {
@@ -186,7 +190,7 @@ impl Spaces {
 }
 
 /// Keeps a released address from others; a closed one from everyone (R4.22).
-fn cool(space: &mut FreeSpace, address: IpAddr, row: &CoolingRow) {
+fn mark_cooling_or_closed(space: &mut FreeSpace, address: IpAddr, row: &CoolingRow) {
     if row.is_closed() {
         space.close(address);
     } else {
@@ -218,12 +222,12 @@ impl RangeMap {
         }
     }
 
-    fn at(&self, address: IpAddr) -> Option<&PoolId> {
+    fn pool_containing(&self, address: IpAddr) -> Option<&PoolId> {
         let (_, (range, pool)) = self.0.range(..=address).next_back()?;
         range.contains(address).then_some(pool)
     }
 
-    fn in_range(&self, range: Range) -> impl Iterator<Item = &PoolId> {
+    fn pools_overlapping(&self, range: Range) -> impl Iterator<Item = &PoolId> {
         let below = self.0.range(..=range.last()).rev();
         below.take_while(move |(_, (other, _))| other.intersection(range).is_some()).map(|(_, (_, pool))| pool)
     }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use super::sets::{insert_into, remove_from};
-use super::shares::Shares;
+use super::shares::NamespaceUsage;
 use super::spaces::Spaces;
 use crate::object::{PoolId, StatefulSetId};
 use crate::{Name, Revision};
@@ -36,30 +36,29 @@ pub(in crate::ledger) enum Condition {
 }
 
 impl Condition {
-    pub(in crate::ledger) fn holds(&self, spaces: &Spaces, shares: &Shares) -> bool {
+    pub(in crate::ledger) fn is_met(&self, spaces: &Spaces, shares: &NamespaceUsage) -> bool {
         match self {
             Condition::Never => false,
-            Condition::Share { pool, namespace, count } => shares.left(pool, namespace) >= *count,
+            Condition::Share { pool, namespace, count } => shares.remaining_quota(pool, namespace) >= *count,
             Condition::Room { pools, count, in_one_run, namespace } => {
-                let room = |pool: &PoolId| {
-                    spaces.pool(pool).map_or(
-                        0,
-                        |space| {
-                            if *in_one_run { space.largest_free_run() } else { space.free() }
-                        },
-                    )
-                };
-                let is_open = |pool| namespace.as_ref().is_none_or(|namespace| shares.left(pool, namespace) >= *count);
+                let room =
+                    |pool: &PoolId| {
+                        spaces
+                            .free_space(pool)
+                            .map_or(0, |space| if *in_one_run { space.largest_free_run() } else { space.free() })
+                    };
+                let is_open =
+                    |pool| namespace.as_ref().is_none_or(|namespace| shares.remaining_quota(pool, namespace) >= *count);
                 pools.iter().any(|pool| room(pool) >= *count && is_open(pool))
             }
             Condition::Address { pools, address } => {
-                pools.iter().any(|pool| spaces.pool(pool).is_some_and(|space| space.is_free(*address)))
+                pools.iter().any(|pool| spaces.free_space(pool).is_some_and(|space| space.is_free(*address)))
             }
         }
     }
 
     /// The events that may satisfy an unmet condition.
-    pub(in crate::ledger) fn watches(&self, spaces: &Spaces, shares: &Shares) -> Vec<Watch> {
+    pub(in crate::ledger) fn wake_triggers(&self, spaces: &Spaces, shares: &NamespaceUsage) -> Vec<Watch> {
         match self {
             Condition::Never => Vec::new(),
             Condition::Share { pool, namespace, count } => {
@@ -67,7 +66,7 @@ impl Condition {
             }
             Condition::Room { pools, count, in_one_run, namespace } => {
                 let watch = |pool: &PoolId| match namespace {
-                    Some(namespace) if shares.left(pool, namespace) < *count => {
+                    Some(namespace) if shares.remaining_quota(pool, namespace) < *count => {
                         Watch::Share(pool.clone(), namespace.clone(), *count)
                     }
                     _ if *in_one_run => Watch::Run(pool.clone(), *count),
@@ -78,7 +77,7 @@ impl Condition {
             // If none of these pools has the address, one gets it only when its ranges change, which requeues all its
             // users anyway.
             Condition::Address { pools, address } => {
-                let theirs = pools.iter().any(|pool| spaces.is_live(pool, *address));
+                let theirs = pools.iter().any(|pool| spaces.is_in_effective_ranges(pool, *address));
                 theirs.then_some(Watch::Address(*address)).into_iter().collect()
             }
         }
@@ -113,12 +112,12 @@ pub(in crate::ledger) struct Waiters {
     /// Whether to recheck the waiting pools.
     pools: bool,
     /// The waiters that the current command checked. A rollback requeues them.
-    looked_at: Vec<Revision>,
+    checked: Vec<Revision>,
 }
 
 #[derive(Clone, Debug)]
 struct Waiting {
-    who: Waiter,
+    waiter: Waiter,
     /// Its conditions at the last check. `None` if it was never checked, or they may have changed.
     conditions: Option<Vec<Condition>>,
     watched: Vec<Watch>,
@@ -134,23 +133,28 @@ impl PartialEq for Waiters {
 impl Waiters {
     /// All waiters, by their first wait.
     pub(in crate::ledger) fn all(&self) -> impl Iterator<Item = (Revision, &Waiter)> {
-        self.order.iter().map(|(since, waiting)| (*since, &waiting.who))
+        self.order.iter().map(|(since, waiting)| (*since, &waiting.waiter))
     }
 
     pub(in crate::ledger) fn get(&self, since: Revision) -> Option<&Waiter> {
-        self.order.get(&since).map(|waiting| &waiting.who)
+        self.order.get(&since).map(|waiting| &waiting.waiter)
     }
 
     /// The waiting pools, by their first wait.
     pub(in crate::ledger) fn pools(&self) -> impl Iterator<Item = (Revision, &PoolId)> {
-        self.all().filter_map(|(since, who)| match who {
+        self.all().filter_map(|(since, waiter)| match waiter {
             Waiter::Pool(pool) => Some((since, pool)),
             _ => None,
         })
     }
 
     /// Adds, moves or removes a waiter.
-    pub(super) fn change(&mut self, before: Option<Revision>, now: Option<Revision>, who: impl FnOnce() -> Waiter) {
+    pub(super) fn update_waiter(
+        &mut self,
+        before: Option<Revision>,
+        now: Option<Revision>,
+        waiter: impl FnOnce() -> Waiter,
+    ) {
         if before == now {
             return;
         }
@@ -160,19 +164,19 @@ impl Waiters {
             self.due.remove(&since);
         }
         if let Some(since) = now {
-            self.order.insert(since, Waiting { who: who(), conditions: None, watched: Vec::new() });
+            self.order.insert(since, Waiting { waiter: waiter(), conditions: None, watched: Vec::new() });
             self.due.insert(since);
         }
     }
 
-    pub(super) fn look_at(&mut self, since: Revision) {
+    pub(super) fn requeue(&mut self, since: Revision) {
         if let Some(waiting) = self.order.get_mut(&since) {
             waiting.conditions = None;
             self.due.insert(since);
         }
     }
 
-    pub(super) fn look_at_all(&mut self) {
+    pub(super) fn requeue_all(&mut self) {
         for (since, waiting) in &mut self.order {
             waiting.conditions = None;
             self.due.insert(*since);
@@ -192,7 +196,7 @@ impl Waiters {
         }
     }
 
-    pub(super) fn share_freed(&mut self, pool: PoolId, namespace: Name) {
+    pub(super) fn on_quota_freed(&mut self, pool: PoolId, namespace: Name) {
         if self.order.is_empty() {
             return;
         }
@@ -202,25 +206,25 @@ impl Waiters {
         }
     }
 
-    pub(super) fn pools_changed(&mut self) {
+    pub(super) fn on_pools_changed(&mut self) {
         self.pools = true;
     }
 
     /// An address that blocks a pool's range change was allocated. Other pools may no longer have to wait for that
     /// pool, unless another address already blocked it.
-    pub(super) fn kept(&mut self, since: Revision) {
+    pub(super) fn on_blocking_address_held(&mut self, since: Revision) {
         self.pools |= self.order.get(&since).is_none_or(|waiting| waiting.watched.is_empty());
     }
 
     /// A held address no longer blocks a pool's range change.
-    pub(super) fn keeps_no_more(&mut self, address: IpAddr) {
+    pub(super) fn on_address_stops_blocking(&mut self, address: IpAddr) {
         self.pools |= self.by_watch.contains_key(&Watch::Address(address));
     }
 
-    pub(in crate::ledger) fn pools_are_due(&self) -> bool {
+    pub(in crate::ledger) fn should_recheck_pools(&self) -> bool {
         let watched = |address: &IpAddr| {
-            let who = self.by_watch.get(&Watch::Address(*address));
-            who.into_iter().flatten().any(|since| matches!(self.get(*since), Some(Waiter::Pool(_))))
+            let waiter = self.by_watch.get(&Watch::Address(*address));
+            waiter.into_iter().flatten().any(|since| matches!(self.get(*since), Some(Waiter::Pool(_))))
         };
         self.pools || self.freed.iter().any(watched)
     }
@@ -228,19 +232,19 @@ impl Waiters {
     /// Records a check of the waiting pools. Each watches the address that blocks it, if there is one.
     pub(in crate::ledger) fn watch_pools(&mut self, kept_by: Vec<(Revision, Option<IpAddr>)>) {
         for (since, address) in kept_by {
-            self.looked_at.push(since);
+            self.checked.push(since);
             self.watch(since, address.map(Watch::Address).into_iter().collect());
         }
         self.pools = false;
     }
 
     /// The first reservation or Egress item to retry.
-    pub(in crate::ledger) fn first_due(&self, spaces: &Spaces, shares: &Shares) -> Option<Revision> {
+    pub(in crate::ledger) fn first_due(&self, spaces: &Spaces, shares: &NamespaceUsage) -> Option<Revision> {
         let first = |waiters: &BTreeSet<Revision>| {
             waiters.iter().find(|since| !matches!(self.get(**since), Some(Waiter::Pool(_)))).copied()
         };
         let up_to = |least: Watch, most: Watch| self.by_watch.range(least..=most).filter_map(|(_, of)| first(of)).min();
-        let in_pools = self.freed_in.iter().filter_map(|pool| spaces.pool(pool).map(|space| (pool, space)));
+        let in_pools = self.freed_in.iter().filter_map(|pool| spaces.free_space(pool).map(|space| (pool, space)));
         let in_pools = in_pools.flat_map(|(pool, space)| {
             let count = up_to(Watch::Count(pool.clone(), 0), Watch::Count(pool.clone(), space.free()));
             let run = up_to(Watch::Run(pool.clone(), 0), Watch::Run(pool.clone(), space.largest_free_run()));
@@ -248,13 +252,13 @@ impl Waiters {
         });
         let free = |address: &&IpAddr| {
             let mut pools = self.freed_in.iter();
-            pools.any(|pool| spaces.pool(pool).is_some_and(|space| space.is_free(**address)))
+            pools.any(|pool| spaces.free_space(pool).is_some_and(|space| space.is_free(**address)))
         };
         let addresses =
             self.freed.iter().filter(free).map(|address| self.by_watch.get(&Watch::Address(*address)).and_then(first));
         let of_namespaces = self.freed_shares.iter().map(|(pool, namespace)| {
             let watches = |count| Watch::Share(pool.clone(), namespace.clone(), count);
-            up_to(watches(0), watches(shares.left(pool, namespace)))
+            up_to(watches(0), watches(shares.remaining_quota(pool, namespace)))
         });
         in_pools.chain(addresses).chain(of_namespaces).chain([first(&self.due)]).flatten().min()
     }
@@ -264,9 +268,9 @@ impl Waiters {
     }
 
     /// Records that a waiter has an unmet condition, and the events that wake it.
-    pub(in crate::ledger) fn looked_at(&mut self, since: Revision, conditions: Vec<Condition>, watches: Vec<Watch>) {
+    pub(in crate::ledger) fn checked(&mut self, since: Revision, conditions: Vec<Condition>, watches: Vec<Watch>) {
         self.watch(since, watches);
-        self.looked_at.push(since);
+        self.checked.push(since);
         self.due.remove(&since);
         if let Some(waiting) = self.order.get_mut(&since) {
             waiting.conditions = Some(conditions);
@@ -275,19 +279,19 @@ impl Waiters {
 
     /// Keeps the results of the current command's checks.
     pub(in crate::ledger) fn commit(&mut self) {
-        self.looked_at.clear();
+        self.checked.clear();
     }
 
     /// Requeues the waiters that the current command checked, because the results may not hold for the restored rows.
-    pub(in crate::ledger) fn take_back(&mut self) {
-        for since in std::mem::take(&mut self.looked_at) {
-            self.look_at(since);
+    pub(in crate::ledger) fn roll_back(&mut self) {
+        for since in std::mem::take(&mut self.checked) {
+            self.requeue(since);
             self.pools = true;
         }
     }
 
     /// Ends a retry pass in which every waiter was found to be blocked.
-    pub(in crate::ledger) fn all_looked_at(&mut self) {
+    pub(in crate::ledger) fn finish_retry_pass(&mut self) {
         self.freed_in.clear();
         self.freed.clear();
         self.freed_shares.clear();

@@ -12,22 +12,22 @@ use crate::{Mode, Name, PoolId, Range, Tables, Withheld, pool_spec, rules};
 pub(in crate::ledger) type NodesByAddress = BTreeMap<IpAddr, BTreeSet<Name>>;
 
 impl Derive for Clock {
-    fn derive(derived: &mut Derived, tables: &Tables, (): &(), old: Option<&Clock>, new: Option<&Clock>) {
+    fn update_indexes(derived: &mut Derived, tables: &Tables, (): &(), old: Option<&Clock>, new: Option<&Clock>) {
         if old.map(|clock| clock.rules) != new.map(|clock| clock.rules) {
-            derived.withhold_in_all(tables);
+            derived.update_all_withheld(tables);
             derived.scheduler.set_prefers_zoned_nodes(rules::prefers_zoned_nodes(tables.clock().rules));
         }
     }
 }
 
 impl Derive for PoolExclusions {
-    fn derive(derived: &mut Derived, tables: &Tables, pool: &PoolId, _: Option<&Self>, _: Option<&Self>) {
-        derived.withhold_in(tables, pool);
+    fn update_indexes(derived: &mut Derived, tables: &Tables, pool: &PoolId, _: Option<&Self>, _: Option<&Self>) {
+        derived.update_withheld(tables, pool);
     }
 }
 
 impl Derive for NodeAddresses {
-    fn derive(derived: &mut Derived, tables: &Tables, node: &Name, old: Option<&Self>, new: Option<&Self>) {
+    fn update_indexes(derived: &mut Derived, tables: &Tables, node: &Name, old: Option<&Self>, new: Option<&Self>) {
         let [before, now] = [old, new].map(|row| row.map(|row| row.addresses.as_slice()).unwrap_or_default());
         for address in before {
             remove_from(&mut derived.nodes_by_address, address, node);
@@ -36,10 +36,10 @@ impl Derive for NodeAddresses {
             insert_into(&mut derived.nodes_by_address, address, node.clone());
         }
         for &address in before.iter().chain(now) {
-            let Some(pool) = derived.spaces.pool_with(address).cloned() else { continue };
+            let Some(pool) = derived.spaces.pool_containing(address).cloned() else { continue };
             let is_withheld = derived.find_withheld(tables, &pool, address).is_some();
             if derived.spaces.set_address_withheld(&pool, address, is_withheld) {
-                derived.waiters.look_at_all();
+                derived.waiters.requeue_all();
             }
         }
     }
@@ -47,13 +47,13 @@ impl Derive for NodeAddresses {
 
 impl Derived {
     pub(in crate::ledger) fn find_withheld(&self, tables: &Tables, pool: &PoolId, address: IpAddr) -> Option<Withheld> {
-        let all = self.withheld(tables, pool, &[Range::new(address, address)?]);
+        let all = self.list_withheld(tables, pool, &[Range::new(address, address)?]);
         all.into_iter().find(|(range, _)| range.contains(address)).map(|(_, why)| why)
     }
 
     /// The ranges that a pool withholds and why, in the order of R25.1. They may overlap, or be outside the pool. Node
     /// addresses are listed only `within` these ranges.
-    fn withheld(&self, tables: &Tables, pool: &PoolId, within: &[Range]) -> Vec<(Range, Withheld)> {
+    fn list_withheld(&self, tables: &Tables, pool: &PoolId, within: &[Range]) -> Vec<(Range, Withheld)> {
         let Some(row) = tables.pools().get(pool).filter(|_| rules::avoids_conflicts(tables.clock().rules)) else {
             return Vec::new();
         };
@@ -71,17 +71,18 @@ impl Derived {
         all
     }
 
-    pub(super) fn withhold_in(&mut self, tables: &Tables, pool: &PoolId) {
+    pub(super) fn update_withheld(&mut self, tables: &Tables, pool: &PoolId) {
         let Some(row) = tables.pools().get(pool) else { return };
-        let ranges: Vec<Range> = self.withheld(tables, pool, &row.ranges).into_iter().map(|(range, _)| range).collect();
+        let ranges: Vec<Range> =
+            self.list_withheld(tables, pool, &row.ranges).into_iter().map(|(range, _)| range).collect();
         if self.spaces.set_withheld(pool, &ranges) {
-            self.waiters.look_at_all();
+            self.waiters.requeue_all();
         }
     }
 
-    pub(super) fn withhold_in_all(&mut self, tables: &Tables) {
+    pub(super) fn update_all_withheld(&mut self, tables: &Tables) {
         for pool in tables.pools().keys() {
-            self.withhold_in(tables, pool);
+            self.update_withheld(tables, pool);
         }
     }
 }

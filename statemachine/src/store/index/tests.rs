@@ -43,7 +43,7 @@ impl Fixture {
         }
         self.meta.history = Extent { first: first.max(before.first), next: before.next + changes };
         let mut staged = StagedBatch::new(&self.disk, &[]);
-        write(&mut staged, &self.tail, &fresh, before, &mut self.meta).unwrap();
+        stage_updates(&mut staged, &self.tail, &fresh, before, &mut self.meta).unwrap();
         staged.commit(&self.meta, &mut Vec::new()).unwrap();
         self.tail.extend(fresh);
         self.tail.retain(|(_, revision)| *revision >= self.meta.indexed);
@@ -54,7 +54,7 @@ impl Fixture {
     }
 
     fn runs(&self) -> BTreeSet<Run> {
-        self.keys().iter().map(|key| piece_of(key).unwrap().0).collect()
+        self.keys().iter().map(|key| decode_piece_key(key).unwrap().0).collect()
     }
 
     /// Every kept change is found by each of its hashes, and no other is.
@@ -62,7 +62,7 @@ impl Fixture {
         let kept = self.meta.history;
         for hash in hashes {
             let mut found: Vec<Revision> = self.tail.iter().filter(|found| found.0 == hash).map(|it| it.1).collect();
-            find(&self.disk, hash, kept.first, &mut found).unwrap();
+            find_revisions(&self.disk, hash, kept.first, &mut found).unwrap();
             let found: BTreeSet<_> = found.into_iter().filter(|revision| *revision >= kept.first).collect();
             let expected = self.all.get(&hash).into_iter().flatten().filter(|revision| **revision >= kept.first);
             assert!(found.iter().eq(expected), "hash {hash} at {:?}", self.meta);
@@ -118,9 +118,9 @@ fn there_are_few_runs_and_short_pieces_however_long_the_history() {
     assert!(fixture.runs().iter().any(|run| run.level == 2));
     for item in fixture.disk.tree.range([INDEX]..[INDEX + 1]).unwrap() {
         let (key, value) = item.unwrap();
-        let (run, first) = piece_of(&key).unwrap();
+        let (run, first) = decode_piece_key(&key).unwrap();
         assert!(value.len() <= 1_024);
-        assert_eq!(pairs_of(run, &key, &value).unwrap()[0], first);
+        assert_eq!(decode_piece(run, &key, &value).unwrap()[0], first);
     }
     let hashes = fixture.some_hashes(500);
     fixture.is_right(hashes);
@@ -137,7 +137,7 @@ fn an_entry_does_a_bounded_part_of_a_merge() {
         most = most.max(keys.symmetric_difference(&before).count());
     }
     // A run of level 0, written whole, and on one level the pieces of a step and those used up.
-    let (run, step) = (RUN_CHANGES * HASHES_MAX / PIECE_PAIRS as u64 + 1, 2 * STEP_PIECES + FAN);
+    let (run, step) = (RUN_CHANGES * HASHES_MAX / PIECE_PAIRS as u64 + 1, 2 * STEP_PIECES + FAN_IN);
     assert!((STEP_PIECES..=run + 2 * step).contains(&(most as u64)), "{most} pieces");
 }
 
@@ -158,7 +158,7 @@ fn trimmed_changes_are_removed_from_the_stored_index() {
     let after = fixture.keys().len();
     assert!(after < before / 8, "{before} pieces, then {after}");
     let oldest = fixture.runs().iter().map(|run| run.end()).min().unwrap();
-    assert!(oldest + FAN * RUN_CHANGES > fixture.meta.history.first, "{oldest}, {:?}", fixture.meta);
+    assert!(oldest + FAN_IN * RUN_CHANGES > fixture.meta.history.first, "{oldest}, {:?}", fixture.meta);
     let hashes = fixture.some_hashes(200);
     fixture.is_right(hashes);
 }
@@ -168,16 +168,16 @@ fn only_valid_piece_keys_decode() {
     for (level, revision) in [(0, 1), (0, 1_025), (1, 16_385), (5, 1)] {
         let run = Run::covering(level, revision).unwrap();
         assert_eq!(run.begin, revision);
-        assert_eq!(piece_of(&run.piece((7, 9))).unwrap(), (run, (7, 9)));
-        assert!(level == 0 || run.narrower().all(|part| part.wider() == Some(run)));
+        assert_eq!(decode_piece_key(&run.piece_key((7, 9))).unwrap(), (run, (7, 9)));
+        assert!(level == 0 || run.children().all(|part| part.parent() == Some(run)));
     }
-    let right = Run { level: 1, begin: 16_385 }.piece((7, 9));
+    let right = Run { level: 1, begin: 16_385 }.piece_key((7, 9));
     for wrong in [
         &right[..21],
         &[&right[..], &[0]].concat(),
-        &Run { level: 1, begin: 1_025 }.piece((7, 9)),
+        &Run { level: 1, begin: 1_025 }.piece_key((7, 9)),
         &[&[INDEX, 6][..], &right[2..]].concat(),
     ] {
-        assert!(piece_of(wrong).is_err(), "{wrong:?}");
+        assert!(decode_piece_key(wrong).is_err(), "{wrong:?}");
     }
 }

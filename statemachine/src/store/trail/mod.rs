@@ -28,7 +28,7 @@ pub use record::{Gap, Tenant};
 pub(super) use record::{Head, Record};
 pub(super) use tally::Tally;
 
-use super::batch::{StagedBatch, unwritable};
+use super::batch::{StagedBatch, value_error};
 use super::disk::{Disk, decode_value};
 use super::error::StoreError;
 use super::key::{TRAIL, TRAIL_QUEUES, TRAIL_RECORDS};
@@ -51,7 +51,7 @@ pub(crate) struct Trail {
 impl Trail {
     pub(super) fn load(disk: &Disk) -> Result<Trail, StoreError> {
         let mut trail = Trail::default();
-        disk.each_row(TRAIL..TRAIL_RECORDS, |key, value| {
+        disk.for_each_row(TRAIL..TRAIL_RECORDS, |key, value| {
             if key.first() == Some(&TRAIL_QUEUES) {
                 let queue: Queue = decode_value(Kind::Trail, key, value)?;
                 trail.queues.put(queue.group.id(), queue);
@@ -64,7 +64,7 @@ impl Trail {
     }
 
     /// Takes over a change that the feed drops. `since` is the earliest time of a change that is kept.
-    pub(super) fn take(
+    pub(super) fn append_change(
         &mut self,
         staged: &mut StagedBatch<'_>,
         change: &Change,
@@ -73,12 +73,12 @@ impl Trail {
         self.is_head_changed |= self.head.is_none();
         let head = self.head.get_or_insert_with(|| Head::new(change.revision, change.at));
         // While older records await their removal, an end must not go before its beginning.
-        if change.at < since && self.queues.older_than(since).is_none() {
-            head.begin_after(change.revision, change.at);
+        if change.at < since && self.queues.find_older_than(since).is_none() {
+            head.advance_past(change.revision, change.at);
             self.is_head_changed = true;
             return Ok(());
         }
-        for record in Record::of(change) {
+        for record in Record::from_change(change) {
             let group = record.group();
             let id = group.id();
             let empty = || Queue { group, first: 0, next: 0, oldest: change.at, cut: None };
@@ -89,14 +89,14 @@ impl Trail {
             self.changed.insert(id);
             staged.put(&place.key(), Some(&encode(&record)?), None)?;
             if let Some(address) = record.subject.address() {
-                staged.put(&place.index_key(address), Some(&encode(&record.order())?), None)?;
+                staged.put(&place.index_key(address), Some(&encode(&record.sort_key())?), None)?;
             }
         }
         Ok(())
     }
 
     /// Drops what is older than `since`, then what exceeds `most` records, in at most `steps` steps. Returns how many
-    /// records were dropped for their number. This reads the records, so it has to precede the entry's [`Trail::take`].
+    /// records were dropped for their number. This reads the records, so it has to precede the entry's [`Trail::append_change`].
     pub(super) fn trim(
         &mut self,
         staged: &mut StagedBatch<'_>,
@@ -107,19 +107,19 @@ impl Trail {
         let Some(head) = &mut self.head else { return Ok(0) };
         while let Some(gap) = head.gaps.first().copied().filter(|gap| gap.to < since) {
             head.gaps.remove(0);
-            head.begin_after(gap.resumes, gap.to);
+            head.advance_past(gap.resumes, gap.to);
             self.is_head_changed = true;
         }
         let mut dropped = 0;
         for _ in 0..steps {
-            let too_old = self.queues.older_than(since).map(|id| (id, None));
-            let too_many = || self.queues.fullest(most).map(|(id, tenant)| (id, Some(tenant)));
+            let too_old = self.queues.find_older_than(since).map(|id| (id, None));
+            let too_many = || self.queues.find_fullest(most).map(|(id, tenant)| (id, Some(tenant)));
             let Some((id, fullest)) = too_old.or_else(too_many) else { break };
             let Some(mut queue) = self.queues.remove(id) else { break };
             self.changed.insert(id);
             if queue.len() == 0 {
                 // It only remembered a cut, which is too old to matter now.
-                head.begin_after(1, queue.oldest);
+                head.advance_past(1, queue.oldest);
                 self.is_head_changed = true;
                 continue;
             }
@@ -137,7 +137,7 @@ impl Trail {
                     queue.cut = Some((record.edge.at, tenant));
                     dropped += 1;
                 } else {
-                    head.begin_after(record.edge.revision, record.edge.at);
+                    head.advance_past(record.edge.revision, record.edge.at);
                     self.is_head_changed = true;
                 }
             }
@@ -148,13 +148,13 @@ impl Trail {
 
     /// Whether [`Trail::trim`] has anything left to drop.
     pub(super) fn exceeds_bounds(&self, since: Millis, most: u64) -> bool {
-        self.queues.older_than(since).is_some() || self.queues.fullest(most).is_some()
+        self.queues.find_older_than(since).is_some() || self.queues.find_fullest(most).is_some()
     }
 
     /// Adds the head and the queues to the batch, as far as the entry has changed them.
     pub(super) fn stage(&mut self, staged: &mut StagedBatch<'_>) -> Result<(), StoreError> {
         let mut replace = |key: &[u8], new: Option<Vec<u8>>| {
-            let old = staged.disk.value(key)?;
+            let old = staged.disk.read_value(key)?;
             staged.put(key, new.as_deref(), old)
         };
         if std::mem::take(&mut self.is_head_changed) {
@@ -168,5 +168,5 @@ impl Trail {
 }
 
 pub(super) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, StoreError> {
-    codec::encode(Kind::Trail, value).map_err(unwritable(&"the audit trail"))
+    codec::encode(Kind::Trail, value).map_err(value_error(&"the audit trail"))
 }

@@ -30,17 +30,17 @@ impl Queues {
         self.all.values()
     }
 
-    pub(super) fn of(&self, tenant: &Tenant) -> impl Iterator<Item = &Queue> {
+    pub(super) fn for_tenant(&self, tenant: &Tenant) -> impl Iterator<Item = &Queue> {
         self.shares.get(tenant).into_iter().flat_map(|share| &share.by_length).filter_map(|(_, id)| self.get(*id))
     }
 
     /// A queue that may have a record from before this time.
-    pub(super) fn older_than(&self, since: Millis) -> Option<QueueId> {
+    pub(super) fn find_older_than(&self, since: Millis) -> Option<QueueId> {
         self.by_age.first().filter(|(oldest, _)| *oldest < since).map(|(_, id)| *id)
     }
 
     /// If there are more than `most` records: the tenant that has the most, and its longest queue.
-    pub(super) fn fullest(&self, most: u64) -> Option<(QueueId, Tenant)> {
+    pub(super) fn find_fullest(&self, most: u64) -> Option<(QueueId, Tenant)> {
         let (_, tenant) = self.by_share.last().filter(|_| self.records > most)?;
         Some((self.shares.get(tenant)?.by_length.last()?.1, tenant.clone()))
     }
@@ -50,7 +50,7 @@ impl Queues {
         self.records += queue.len();
         self.by_age.insert((queue.oldest, id));
         for tenant in queue.group.tenants() {
-            self.change_share(tenant, |share| {
+            self.update_share(tenant, |share| {
                 share.records += queue.len();
                 share.by_length.insert((queue.len(), id));
             });
@@ -63,7 +63,7 @@ impl Queues {
         self.records -= queue.len();
         self.by_age.remove(&(queue.oldest, id));
         for tenant in queue.group.tenants() {
-            self.change_share(tenant, |share| {
+            self.update_share(tenant, |share| {
                 share.records -= queue.len();
                 share.by_length.remove(&(queue.len(), id));
             });
@@ -71,7 +71,7 @@ impl Queues {
         Some(queue)
     }
 
-    fn change_share(&mut self, tenant: Tenant, change: impl FnOnce(&mut Share)) {
+    fn update_share(&mut self, tenant: Tenant, change: impl FnOnce(&mut Share)) {
         let mut share = self.shares.remove(&tenant).unwrap_or_default();
         self.by_share.remove(&(share.records, tenant.clone()));
         change(&mut share);

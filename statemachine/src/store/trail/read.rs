@@ -9,7 +9,7 @@ use crate::codec::Kind;
 use crate::store::Store;
 use crate::store::disk::{Disk, decode_value};
 use crate::store::error::StoreError;
-use crate::store::interval::Whose;
+use crate::store::interval::SearchKey;
 use crate::{Millis, Revision};
 
 /// The period that the history covers for an address or an owner: from `since` on, except for the gaps and the cuts.
@@ -27,7 +27,7 @@ pub struct Coverage {
 
 impl Store {
     /// The history's coverage of an address or an owner. Any tenant may have held an address, so all cuts apply to it.
-    pub fn history_coverage(&self, whose: Whose<'_>) -> Result<Coverage, StoreError> {
+    pub fn history_coverage(&self, search_key: SearchKey<'_>) -> Result<Coverage, StoreError> {
         let Head { revision, at: since, gaps } = self.history_head()?;
         let mut cuts = BTreeMap::new();
         let mut note = |queue: &Queue| {
@@ -37,9 +37,9 @@ impl Store {
             }
         };
         let trail = self.trail.read();
-        match whose {
-            Whose::Address(_) => trail.queues.all().for_each(&mut note),
-            Whose::Owner(text) => trail.queues.of(&Tenant::of_owner(text)).for_each(&mut note),
+        match search_key {
+            SearchKey::Address(_) => trail.queues.all().for_each(&mut note),
+            SearchKey::Owner(text) => trail.queues.for_tenant(&Tenant::from_owner(text)).for_each(&mut note),
         }
         Ok(Coverage { revision, since, gaps, cuts })
     }
@@ -69,27 +69,27 @@ impl Store {
     pub(in crate::store) fn walk_trail(
         &self,
         disk: &Disk,
-        whose: Whose<'_>,
+        search_key: SearchKey<'_>,
         before: Revision,
         mut each: impl FnMut(Record),
     ) -> Result<(), StoreError> {
         let mut found: Vec<((Revision, bool), Place)> = Vec::new();
-        match whose {
-            Whose::Address(address) => {
+        match search_key {
+            SearchKey::Address(address) => {
                 for item in disk.tree.range(Place::FIRST.index_key(address)..=Place::LAST.index_key(address))? {
                     let (key, value) = item?;
-                    found.push((decode_value(Kind::Trail, &key, &value)?, Place::of_key(&key)?));
+                    found.push((decode_value(Kind::Trail, &key, &value)?, Place::from_key(&key)?));
                 }
             }
             // An index of owners would double the writes of every entry, for a query that is rare.
-            Whose::Owner(text) => {
+            SearchKey::Owner(text) => {
                 let numbers = |queue: &Queue| (queue.group.id(), queue.first..queue.next);
                 let queues: Vec<(QueueId, Range<u64>)> =
-                    self.trail.read().queues.of(&Tenant::of_owner(text)).map(numbers).collect();
+                    self.trail.read().queues.for_tenant(&Tenant::from_owner(text)).map(numbers).collect();
                 for (queue, numbers) in queues {
                     for place in numbers.map(|number| Place { queue, number }) {
-                        let record = place.read(disk)?.filter(|record| whose.is(&record.subject));
-                        found.extend(record.map(|record| (record.order(), place)));
+                        let record = place.read(disk)?.filter(|record| search_key.matches_subject(&record.subject));
+                        found.extend(record.map(|record| (record.sort_key(), place)));
                     }
                 }
             }
@@ -98,7 +98,7 @@ impl Store {
         found.sort_unstable();
         for (order, place) in found.into_iter().rev() {
             // It may have been dropped meanwhile.
-            place.read(disk)?.filter(|record| record.order() == order).into_iter().for_each(&mut each);
+            place.read(disk)?.filter(|record| record.sort_key() == order).into_iter().for_each(&mut each);
         }
         Ok(())
     }

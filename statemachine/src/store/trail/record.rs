@@ -10,7 +10,7 @@ use crate::codec::Kind;
 use crate::holder::Holder;
 use crate::store::disk::{Disk, decode_value};
 use crate::store::error::StoreError;
-use crate::store::interval::{Edge, Subject, ended_and_begun};
+use crate::store::interval::{Edge, Subject, ended_and_begun_subjects};
 use crate::store::key::{TRAIL_INDEX, TRAIL_QUEUES, TRAIL_RECORDS};
 use crate::{Change, Millis, Name, Revision};
 
@@ -31,7 +31,7 @@ impl Head {
     }
 
     /// Notes that a change is dropped for its age.
-    pub(super) fn begin_after(&mut self, revision: Revision, at: Millis) {
+    pub(super) fn advance_past(&mut self, revision: Revision, at: Millis) {
         self.revision = self.revision.max(revision + 1);
         self.at = self.at.max(at.saturating_add(1));
     }
@@ -65,7 +65,7 @@ pub enum Tenant {
 
 impl Tenant {
     /// The tenant that has all records of an owner, which is named as in [`owner_text`](crate::store::owner_text).
-    pub(super) fn of_owner(text: &str) -> Tenant {
+    pub(super) fn from_owner(text: &str) -> Tenant {
         match text.split_once('/') {
             Some(("statefulset" | "pod", rest)) => Tenant::Namespace(rest.split('/').next().unwrap_or(rest).into()),
             Some(("node", name)) => Tenant::Node(name.into()),
@@ -148,13 +148,13 @@ pub(crate) struct Record {
 
 impl Record {
     /// The record of the interval that a change ended, then that of the one it began.
-    pub(crate) fn of(change: &Change) -> impl DoubleEndedIterator<Item = Record> {
-        let (ended, begun) = ended_and_begun(change.event.clone());
-        let record = move |subject, begins| Record { subject, edge: Edge::of(change), begins };
+    pub(crate) fn from_change(change: &Change) -> impl DoubleEndedIterator<Item = Record> {
+        let (ended, begun) = ended_and_begun_subjects(change.event.clone());
+        let record = move |subject, begins| Record { subject, edge: Edge::from_change(change), begins };
         ended.map(|it| record(it, false)).into_iter().chain(begun.map(|it| record(it, true)))
     }
 
-    pub(super) fn order(&self) -> (Revision, bool) {
+    pub(super) fn sort_key(&self) -> (Revision, bool) {
         (self.edge.revision, self.begins)
     }
 
@@ -187,7 +187,7 @@ impl Place {
         [&[TRAIL_RECORDS][..], &self.queue.to_be_bytes(), &self.number.to_be_bytes()].concat()
     }
 
-    /// The key under which the index has [`Record::order`].
+    /// The key under which the index has [`Record::sort_key`].
     pub(super) fn index_key(self, address: IpAddr) -> Vec<u8> {
         let address = match address {
             IpAddr::V4(v4) => v4.to_ipv6_mapped(),
@@ -197,7 +197,7 @@ impl Place {
     }
 
     /// The place at the end of either kind of key.
-    pub(super) fn of_key(key: &[u8]) -> Result<Place, StoreError> {
+    pub(super) fn from_key(key: &[u8]) -> Result<Place, StoreError> {
         let place = key.split_last_chunk().and_then(|(rest, number)| {
             Some(Place { queue: u64::from_be_bytes(*rest.last_chunk()?), number: u64::from_be_bytes(*number) })
         });
@@ -207,6 +207,6 @@ impl Place {
     /// The record, unless it was dropped.
     pub(super) fn read(self, disk: &Disk) -> Result<Option<Record>, StoreError> {
         let key = self.key();
-        disk.value(&key)?.map(|value| decode_value(Kind::Trail, &key, &value)).transpose()
+        disk.read_value(&key)?.map(|value| decode_value(Kind::Trail, &key, &value)).transpose()
     }
 }

@@ -12,7 +12,7 @@ use crate::store::key::{TRAIL_INDEX, TRAIL_QUEUES, TRAIL_RECORDS};
 /// Sums of the hashes of keys. A queue demands the keys of its records, and a record its key in the index.
 #[derive(Default)]
 pub(crate) struct Tally {
-    demanded: u128,
+    expected: u128,
     found: u128,
 }
 
@@ -23,13 +23,13 @@ impl Tally {
             Some(&TRAIL_QUEUES) => {
                 let Queue { group, first, next, .. } = decode_value(Kind::Trail, key, value)?;
                 let queue = group.id();
-                (first..next).for_each(|number| add(&mut self.demanded, &Place { queue, number }.key()));
+                (first..next).for_each(|number| add(&mut self.expected, &Place { queue, number }.key()));
             }
             Some(&TRAIL_RECORDS) => {
                 let record: Record = decode_value(Kind::Trail, key, value)?;
                 add(&mut self.found, key);
                 if let Some(address) = record.subject.address() {
-                    add(&mut self.demanded, &Place::of_key(key)?.index_key(address));
+                    add(&mut self.expected, &Place::from_key(key)?.index_key(address));
                 }
             }
             Some(&TRAIL_INDEX) => {
@@ -41,7 +41,7 @@ impl Tally {
         Ok(())
     }
 
-    pub(crate) fn agrees(&self) -> bool {
-        self.demanded == self.found
+    pub(crate) fn is_consistent(&self) -> bool {
+        self.expected == self.found
     }
 }

@@ -10,15 +10,15 @@ use ipnet::IpNet;
 use serde_json::{Value, json};
 
 /// The timeout for an agent that hangs. It is above the agent's longest `--add-wait`, and below the kubelet's 4 min.
-const PATIENCE: Duration = Duration::from_secs(200);
+const AGENT_TIMEOUT: Duration = Duration::from_secs(200);
 
 /// Returns the CNI result.
-pub fn add(call: &Call, mut ipam: Ipam, directory: &Directory) -> Result<Value, Error> {
+pub fn handle_add(call: &Call, mut ipam: Ipam, directory: &Directory) -> Result<Value, Error> {
     if let Some(file) = &ipam.resolv_conf {
         let unread = |error| Code::Io.because(format!("ipam.resolvConf: {}: {error}", file.display()));
         ipam.dns.add(&std::fs::read_to_string(file).map_err(unread)?);
     }
-    let addresses = ask(directory, &request(call, ipam.pools.clone())?).map_err(|error| {
+    let addresses = call_agent(directory, &build_request(call, ipam.pools.clone())?).map_err(|error| {
         let (socket, todo) = (directory.socket(), "check that the holdfast-agent Pod is running on this Node");
         Code::TryAgainLater.because(format!("cannot reach the Holdfast agent at {}: {error}; {todo}", socket.display()))
     })??;
@@ -31,7 +31,7 @@ pub fn add(call: &Call, mut ipam: Ipam, directory: &Directory) -> Result<Value, 
     Ok(json!({"ips": addresses.iter().map(to_item).collect::<Value>(), "routes": ipam.routes, "dns": ipam.dns}))
 }
 
-fn request(call: &Call, pools: Vec<String>) -> Result<Add, Error> {
+fn build_request(call: &Call, pools: Vec<String>) -> Result<Add, Error> {
     let arguments = std::env::var("CNI_ARGS").unwrap_or_default();
     let argument = |key: &str| {
         let mut pairs = arguments.split(';').filter_map(|pair| pair.split_once('='));
@@ -46,11 +46,11 @@ fn request(call: &Call, pools: Vec<String>) -> Result<Add, Error> {
     };
     let mut requested = Vec::new();
     for text in argument("IP").into_iter().flat_map(|list| list.split(',')) {
-        requested.push(address(Code::InvalidVariable, "IP in CNI_ARGS", text)?);
+        requested.push(parse_address(Code::InvalidVariable, "IP in CNI_ARGS", text)?);
     }
     for path in [&["runtimeConfig", "ips"][..], &["args", "cni", "ips"]] {
         for text in call.field::<Option<Vec<String>>>(path)?.unwrap_or_default() {
-            requested.push(address(Code::InvalidConfiguration, &path.join("."), &text)?);
+            requested.push(parse_address(Code::InvalidConfiguration, &path.join("."), &text)?);
         }
     }
     requested.sort_unstable();
@@ -70,15 +70,15 @@ fn request(call: &Call, pools: Vec<String>) -> Result<Add, Error> {
 }
 
 /// A prefix length is ignored, because the pool determines it.
-fn address(code: Code, field: &str, text: &str) -> Result<IpAddr, Error> {
+fn parse_address(code: Code, field: &str, text: &str) -> Result<IpAddr, Error> {
     let address = text.parse().or_else(|_| text.parse::<IpNet>().map(|net| net.addr()));
     address.map_err(|_| code.not_allowed(field, format!("{text:?}"), "an IP address, with or without a prefix length"))
 }
 
 /// The socket stays open until the answer. The agent stops waiting for the controller when it closes.
-fn ask(directory: &Directory, add: &Add) -> io::Result<Result<Vec<Address>, Error>> {
+fn call_agent(directory: &Directory, add: &Add) -> io::Result<Result<Vec<Address>, Error>> {
     let mut agent = UnixStream::connect(directory.socket())?;
-    agent.set_read_timeout(Some(PATIENCE))?;
+    agent.set_read_timeout(Some(AGENT_TIMEOUT))?;
     agent.write_all(format!("{}\n", json!(add)).as_bytes())?;
     Ok(serde_json::from_reader(BufReader::new(agent.take(MESSAGE_MAX)))?)
 }

@@ -12,7 +12,7 @@ use holdfast_cni::{Call, Code, Command, Directory, Error, Ipam, Record, has_name
 use serde::Deserialize;
 
 /// The key under which a GC lists the attachments that still exist.
-const VALID: &str = "cni.dev/valid-attachments";
+const VALID_ATTACHMENTS_KEY: &str = "cni.dev/valid-attachments";
 
 fn main() -> ExitCode {
     let called = SystemTime::now();
@@ -25,33 +25,33 @@ fn main() -> ExitCode {
         // DEL, GC and STATUS do not read the section. A mistake in it must not keep Pods from ending, or a Node NotReady.
         let ipam = || Ipam::read(&call.config["ipam"]);
         match call.command {
-            Command::Add => return add::add(call, ipam()?, directory).map(Some),
-            Command::Del => del(directory)?,
-            Command::Check => ipam().and_then(|_| check(call, directory))?,
-            Command::Gc => collect(call, directory, called)?,
-            Command::Status => status(directory)?,
+            Command::Add => return add::handle_add(call, ipam()?, directory).map(Some),
+            Command::Del => handle_del(directory)?,
+            Command::Check => ipam().and_then(|_| handle_check(call, directory))?,
+            Command::Gc => handle_gc(call, directory, called)?,
+            Command::Status => handle_status(directory)?,
         }
         Ok(None)
     })
 }
 
-fn unusable(directory: &Directory) -> impl Fn(io::Error) -> Error {
+fn directory_error(directory: &Directory) -> impl Fn(io::Error) -> Error {
     |error| Code::Io.because(format!("{}: {error}", directory.0.display()))
 }
 
-fn del(directory: &Directory) -> Result<(), Error> {
+fn handle_del(directory: &Directory) -> Result<(), Error> {
     match directory.end(&Call::attachment()?) {
         // `agentDir` names a place where no agent has run, so nothing was added there.
         Err(_) if !directory.journal().is_dir() => Ok(()),
-        ended => ended.map_err(unusable(directory)),
+        ended => ended.map_err(directory_error(directory)),
     }
 }
 
-fn check(call: &Call, directory: &Directory) -> Result<(), Error> {
+fn handle_check(call: &Call, directory: &Directory) -> Result<(), Error> {
     let id = Call::attachment()?;
     let shown = call.previous_addresses(id.interface())?;
-    let has_ended = directory.has_ended(&id).map_err(unusable(directory))?;
-    let record = directory.record(&id).map_err(unusable(directory))?.filter(|_| !has_ended);
+    let has_ended = directory.has_ended(&id).map_err(directory_error(directory))?;
+    let record = directory.record(&id).map_err(directory_error(directory))?.filter(|_| !has_ended);
     let record = record.ok_or_else(|| Code::UnknownContainer.because(format!("no IP is allocated to {id}")))?;
     match record.addresses.iter().find(|given| !shown.contains(&given.address)) {
         Some(given) => Err(Code::OtherAddresses
@@ -64,29 +64,29 @@ fn check(call: &Call, directory: &Directory) -> Result<(), Error> {
 ///
 /// The list alone proves nothing. CRI-O sends `null` to each network that it has not attached a Pod to itself, and the
 /// delegates of Multus are such networks. libcni may also send no list.
-fn collect(call: &Call, directory: &Directory, called: SystemTime) -> Result<(), Error> {
+fn handle_gc(call: &Call, directory: &Directory, called: SystemTime) -> Result<(), Error> {
     #[derive(Deserialize)]
     struct Valid {
         #[serde(rename = "containerID")]
         container: String,
         ifname: String,
     }
-    let valid = call.field::<Option<Vec<Valid>>>(&[VALID])?.unwrap_or_default();
+    let valid = call.field::<Option<Vec<Valid>>>(&[VALID_ATTACHMENTS_KEY])?.unwrap_or_default();
     let network: String = call.field(&["name"])?;
     let mut result = Ok(());
-    for Record { add, began, unseen_netns, .. } in directory.records().map_err(unusable(directory))? {
+    for Record { add, began, unseen_netns, .. } in directory.records().map_err(directory_error(directory))? {
         let is_valid = valid.iter().any(|it| it.container == add.id.container() && it.ifname == add.id.interface());
         let is_gone = || has_namespace(unseen_netns.as_ref().unwrap_or(&add.netns)) == Some(false);
         if add.network == network && began < called && !is_valid && is_gone() {
             result = result.and(directory.end(&add.id));
         }
     }
-    result.map_err(unusable(directory))
+    result.map_err(directory_error(directory))
 }
 
 /// Never checks the agent or the controller. containerd makes a Node `NotReady` for an error here, so one outage of the
 /// controller would have the Pods of all Nodes evicted.
-fn status(directory: &Directory) -> Result<(), Error> {
+fn handle_status(directory: &Directory) -> Result<(), Error> {
     if directory.accepted().exists() {
         return Ok(());
     }

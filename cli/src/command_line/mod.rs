@@ -19,20 +19,20 @@ use clap::{ArgMatches, Command};
 
 pub use values::checked;
 
-use crate::commands::{remark, remarks};
+use crate::commands::{eprint_line, eprint_lines};
 
 /// Parses the arguments of this process. Exits if they are wrong, or ask for help.
-pub fn matches(mut command: Command) -> ArgMatches {
-    let words: Vec<OsString> = order::subcommands_first(&command, std::env::args_os().collect());
+pub fn parse_args(mut command: Command) -> ArgMatches {
+    let words: Vec<OsString> = order::move_subcommands_first(&command, std::env::args_os().collect());
     let parsed = command.try_get_matches_from_mut(&words);
     let parsed = parsed.and_then(|matches| tips::refuse_verb_as_owner(&matches, &words).map(|()| matches));
-    let matches = parsed.unwrap_or_else(|error| exit(&tips::added(error, &words)));
-    variables::unread(&command, matches.subcommand_name()).iter().for_each(remark);
+    let matches = parsed.unwrap_or_else(|error| exit_with_error(&tips::add_tip(error, &words)));
+    variables::unused_variable_warnings(&command, matches.subcommand_name()).iter().for_each(eprint_line);
     matches
 }
 
 /// Prints the help or the usage error, and exits.
-pub fn exit(error: &clap::Error) -> ! {
+pub fn exit_with_error(error: &clap::Error) -> ! {
     if !error.use_stderr() {
         error.exit();
     }
@@ -43,6 +43,6 @@ pub fn exit(error: &clap::Error) -> ! {
             text = text.replace(argument, &argument.replace('\n', "\\n"));
         }
     }
-    remarks(text.trim_end());
+    eprint_lines(text.trim_end());
     std::process::exit(error.exit_code())
 }

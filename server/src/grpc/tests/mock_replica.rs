@@ -22,7 +22,7 @@ use crate::wire::Wire;
 
 /// The injected failure of a proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum InjectedFailure {
     /// There is no leader.
     NoLeader,
     /// It is rejected because of overload.
@@ -34,41 +34,41 @@ pub enum Fate {
 }
 
 #[derive(Clone)]
-pub struct Single {
+pub struct MockReplica {
     store: Arc<Store>,
     index: Arc<AtomicU64>,
     revision: watch::Sender<Revision>,
-    fates: Arc<Mutex<Vec<Fate>>>,
+    failures: Arc<Mutex<Vec<InjectedFailure>>>,
     /// How many of the next reads cannot be confirmed.
     pub unconfirmed: Arc<AtomicU64>,
     _directory: Arc<tempfile::TempDir>,
 }
 
-impl Single {
-    pub fn new() -> Single {
+impl MockReplica {
+    pub fn new() -> MockReplica {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let opened = Store::open(directory.path(), Options::default()).expect("an empty store opens");
-        Single {
+        MockReplica {
             store: Arc::new(opened.store),
             index: Arc::default(),
             revision: watch::channel(0).0,
-            fates: Arc::default(),
+            failures: Arc::default(),
             unconfirmed: Arc::default(),
             _directory: Arc::new(directory),
         }
     }
 
     /// Sets the failures of the next proposals, in reverse order.
-    pub fn fate(&self, fates: &[Fate]) {
-        *self.fates.lock() = fates.to_vec();
+    pub fn inject_failures(&self, failures: &[InjectedFailure]) {
+        *self.failures.lock() = failures.to_vec();
     }
 
-    pub fn applied(&self) -> u64 {
+    pub fn applied_count(&self) -> u64 {
         self.index.load(Ordering::SeqCst)
     }
 
     /// Applies an entry without commands, as a leader proposes when a deadline expires.
-    pub fn entry(&self) {
+    pub fn apply_empty_entry(&self) {
         self.apply(Vec::new());
     }
 
@@ -81,18 +81,18 @@ impl Single {
     }
 }
 
-impl Replica for Single {
+impl Replica for MockReplica {
     async fn propose(&self, commands: Vec<Command>, deadline: Instant) -> Result<Proposed, ProposeError> {
-        let fate = self.fates.lock().pop();
+        let fate = self.failures.lock().pop();
         match fate {
             None => Ok(self.apply(commands)),
-            Some(Fate::NoLeader) => Err(ProposeError::NotReady { why: "no leader is known".to_owned() }),
-            Some(Fate::Overloaded) => Err(ProposeError::Overloaded { commands: 7, bytes: 9 }),
-            Some(Fate::AnswerLost) => {
+            Some(InjectedFailure::NoLeader) => Err(ProposeError::NotReady { why: "no leader is known".to_owned() }),
+            Some(InjectedFailure::Overloaded) => Err(ProposeError::Overloaded { commands: 7, bytes: 9 }),
+            Some(InjectedFailure::AnswerLost) => {
                 self.apply(commands);
                 Err(ProposeError::Unknown { why: "leadership lost".to_owned() })
             }
-            Some(Fate::Stuck) => {
+            Some(InjectedFailure::Stuck) => {
                 tokio::time::sleep_until(deadline.into()).await;
                 Err(ProposeError::Unknown { why: "no answer by the deadline".to_owned() })
             }
@@ -116,7 +116,7 @@ impl Replica for Single {
     }
 
     fn applied_index(&self) -> Option<u64> {
-        Some(self.applied())
+        Some(self.applied_count())
     }
 
     fn store(&self) -> Arc<Store> {
@@ -141,9 +141,9 @@ impl Replica for Single {
             role: Role::Leader,
             term: 1,
             leader: None,
-            last_log: Some(self.applied()),
-            committed: Some(self.applied()),
-            applied: Some(self.applied()),
+            last_log: Some(self.applied_count()),
+            committed: Some(self.applied_count()),
+            applied: Some(self.applied_count()),
             snapshot: None,
             purged: None,
             revision: *self.revision.borrow(),
@@ -165,7 +165,7 @@ impl Replica for Single {
     }
 
     async fn snapshot(&self, _: Instant) -> Result<u64, MemberError> {
-        Ok(self.applied())
+        Ok(self.applied_count())
     }
 
     async fn compare(&self, _: Instant) -> Result<holdfast_api::v1::CompareResponse, ReadError> {
@@ -178,19 +178,19 @@ impl Replica for Single {
 }
 
 /// A gRPC server for the mock replica, on loopback.
-pub struct Served {
-    pub replica: Single,
+pub struct TestServer {
+    pub replica: MockReplica,
     pub address: SocketAddr,
     stop: oneshot::Sender<()>,
     done: tokio::task::JoinHandle<Result<(), ServeError>>,
 }
 
-impl Served {
-    pub async fn start() -> Served {
-        Served::start_with(Single::new(), "127.0.0.1:0").await
+impl TestServer {
+    pub async fn start() -> TestServer {
+        TestServer::start_with(MockReplica::new(), "127.0.0.1:0").await
     }
 
-    pub async fn start_with(replica: Single, address: &str) -> Served {
+    pub async fn start_with(replica: MockReplica, address: &str) -> TestServer {
         let listener = TcpListener::bind(address).await.expect("a port on loopback");
         let address = listener.local_addr().expect("it is bound");
         let (stop, stopped) = oneshot::channel::<()>();
@@ -198,7 +198,7 @@ impl Served {
         let done = tokio::spawn(async move {
             serve_replica(served, None, None, |routes| routes, listener, async { drop(stopped.await) }).await
         });
-        Served { replica, address, stop, done }
+        TestServer { replica, address, stop, done }
     }
 
     pub fn client(&self) -> Client {
@@ -225,7 +225,7 @@ impl Served {
         }
     }
 
-    pub async fn stop(self) -> Single {
+    pub async fn stop(self) -> MockReplica {
         drop(self.stop);
         self.done.await.expect("the server does not panic").expect("the server ends well");
         self.replica

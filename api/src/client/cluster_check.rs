@@ -8,18 +8,18 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Attempt, Client, ClientError};
+use super::{AttemptError, Client, ClientError};
 
 /// How long to wait for the other endpoints once one has responded. A hanging endpoint costs this much.
-const GRACE: Duration = Duration::from_secs(1);
+const SLOW_ENDPOINT_GRACE: Duration = Duration::from_secs(1);
 
 impl Client {
     /// Checks that the endpoints belong to one Raft cluster, and prefers the first of them that answers.
     ///
     /// Later calls name that cluster, so a replica of another one refuses them even if it is down or slow now.
     /// If nothing listens yet, the client is returned as it is.
-    pub async fn surveyed(mut self) -> Result<Client, ClientError> {
-        let mut answers = self.ask_all().await;
+    pub async fn verify_single_cluster(mut self) -> Result<Client, ClientError> {
+        let mut answers = self.fetch_all_cluster_ids().await;
         let mut clusters: BTreeMap<String, Vec<usize>> = BTreeMap::new();
         for (at, answer) in &answers {
             if let Ok(Some(id)) = answer {
@@ -32,13 +32,13 @@ impl Client {
             return Err(ClientError::SeveralClusters { clusters });
         }
         let is_any_silent = self.endpoints.len() > 1 && answers.len() < self.endpoints.len();
-        let is_any_rejected = answers.values().any(|answer| matches!(answer, Err(Attempt::Rejected(_))));
+        let is_any_rejected = answers.values().any(|answer| matches!(answer, Err(AttemptError::ProtocolMismatch(_))));
         let Some(answered) = answers.iter().find_map(|(at, answer)| answer.is_ok().then_some(*at)) else {
             if !is_any_silent && !is_any_rejected {
                 return Ok(self);
             }
             let tried = self.endpoints.iter().enumerate().map(|(at, endpoint)| {
-                let why = answers.remove(&at).and_then(Result::err).map(Attempt::why);
+                let why = answers.remove(&at).and_then(Result::err).map(AttemptError::into_message);
                 (endpoint.name.clone(), why.unwrap_or_else(|| format!("no response within {:?}", self.timeout)))
             });
             return Err(ClientError::Unreachable { tried: tried.collect() });
@@ -50,17 +50,24 @@ impl Client {
         Ok(self)
     }
 
+    #[doc(hidden)]
+    #[deprecated = "use `verify_single_cluster`"]
+    pub async fn surveyed(self) -> Result<Client, ClientError> {
+        self.verify_single_cluster().await
+    }
+
     /// The responses by endpoint index. An endpoint that did not respond is missing.
-    async fn ask_all(&self) -> BTreeMap<usize, Result<Option<String>, Attempt>> {
+    async fn fetch_all_cluster_ids(&self) -> BTreeMap<usize, Result<Option<String>, AttemptError>> {
         // A sole endpoint is used whatever it answers here, so the wait for it is short.
-        let patience = if self.endpoints.len() == 1 { GRACE.min(self.timeout) } else { self.timeout };
-        let mut deadline = Instant::now() + patience;
-        let ask = |(at, endpoint)| async move { (at, self.identify(endpoint, patience + GRACE).await) };
+        let wait = if self.endpoints.len() == 1 { SLOW_ENDPOINT_GRACE.min(self.timeout) } else { self.timeout };
+        let mut deadline = Instant::now() + wait;
+        let ask =
+            |(at, endpoint)| async move { (at, self.fetch_cluster_id(endpoint, wait + SLOW_ENDPOINT_GRACE).await) };
         let mut pending: FuturesUnordered<_> = self.endpoints.iter().enumerate().map(ask).collect();
         let mut answers = BTreeMap::new();
         while let Ok(Some((at, answer))) = timeout_at(deadline, pending.next()).await {
             if answer.is_ok() {
-                deadline = deadline.min(Instant::now() + GRACE);
+                deadline = deadline.min(Instant::now() + SLOW_ENDPOINT_GRACE);
             }
             answers.insert(at, answer);
         }

@@ -4,10 +4,10 @@ use holdfast_api::v1;
 use holdfast_statemachine::command::{DeletePool, PutNode, PutSettings, Reserve, ReserveSpec};
 use holdfast_statemachine::{Action, PoolId, PoolKind};
 
-use super::single::Served;
+use super::mock_replica::TestServer;
 use super::{egress, explain, external_pool, grant, ip_pool, node, reserve};
 
-async fn reservation(served: &Served, name: &str) -> v1::Reservation {
+async fn reservation(served: &TestServer, name: &str) -> v1::Reservation {
     let request = v1::ListReservationsRequest { read: None, namespace: "default".to_owned(), name: name.to_owned() };
     served.client().list_reservations(request).await.expect("it answers").items.remove(0)
 }
@@ -18,7 +18,7 @@ fn reasons(wait: Option<v1::Wait>) -> String {
 
 #[tokio::test]
 async fn waiting_reasons_reflect_the_current_state() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     let Action::Reserve(both) = reserve("web", 5, "p") else { panic!("it reserves") };
     let spec = ReserveSpec { pools: vec!["p".into(), "q".into()], ..both.spec };
     served.apply(&[Action::Reserve(Reserve { spec, ..both }), egress("e", "x")]).await;
@@ -45,7 +45,7 @@ async fn waiting_reasons_reflect_the_current_state() {
 /// The pool's first blocker is gone, and another one remains.
 #[tokio::test]
 async fn a_waiting_pool_shows_its_current_blocker() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     let named = |name: &str| PoolId { kind: PoolKind::IpPool, name: name.into() };
     served
         .apply(&[ip_pool("p", "10.0.0.10", "10.0.0.11"), ip_pool("q", "10.0.0.30", "10.0.0.39"), grant("vm", "p")])
@@ -68,7 +68,7 @@ async fn a_waiting_pool_shows_its_current_blocker() {
 
 #[tokio::test]
 async fn work_that_spans_entries_is_shown_as_progressing() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     served.apply(&[ip_pool("p", "10.0.0.10", "10.0.0.99")]).await;
     served.apply(&[Action::PutSettings(PutSettings { entry_changes: Some(6), ..PutSettings::default() })]).await;
     served.apply(&[reserve("web", 8, "p")]).await;
@@ -81,7 +81,7 @@ async fn work_that_spans_entries_is_shown_as_progressing() {
             break;
         }
         left.push(shown.remaining);
-        served.replica.entry();
+        served.replica.apply_empty_entry();
     }
     assert_eq!(left, [8]);
     served.apply(&[reserve("web", 0, "p")]).await;
@@ -92,7 +92,7 @@ async fn work_that_spans_entries_is_shown_as_progressing() {
 
 #[tokio::test]
 async fn an_egress_ip_left_on_an_unready_node_shows_the_reason() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     served.apply(&[node("a", true), external_pool("x", "192.0.2.0/29"), egress("e", "x")]).await;
     let shown = async || {
         let listed = served.client().list_egresses(v1::ListEgressesRequest::default()).await.expect("a list");
@@ -113,7 +113,7 @@ async fn an_egress_ip_left_on_an_unready_node_shows_the_reason() {
 
 #[tokio::test]
 async fn a_list_is_paginated() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     let client = served.client();
     let parts = client.export(v1::ExportRequest::default()).await.expect("an empty ledger answers, too");
     assert_eq!((parts.len(), parts[0].items.len()), (1, 0));

@@ -13,12 +13,12 @@ const FILE: &str = "former";
 
 /// The members of the clusters from which this replica was restored. A snapshot has their ids, but not their cluster's.
 #[derive(Debug)]
-pub(crate) struct Former(pub(crate) BTreeSet<NodeId>);
+pub(crate) struct PreviousMembers(pub(crate) BTreeSet<NodeId>);
 
-impl Former {
+impl PreviousMembers {
     /// Empty if the replica was never restored.
-    pub(crate) fn load(dir: &Path) -> Result<Former, Error> {
-        Ok(Former(read_value(&dir.join(FILE), Kind::LogState)?.unwrap_or_default()))
+    pub(crate) fn load(dir: &Path) -> Result<PreviousMembers, Error> {
+        Ok(PreviousMembers(read_value(&dir.join(FILE), Kind::LogState)?.unwrap_or_default()))
     }
 
     /// The write is durable when this returns.

@@ -13,41 +13,41 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 const PERIOD: Duration = Duration::from_millis(50);
 
 #[derive(Default)]
-pub struct Pulses(Mutex<HashMap<Id, Pulse>>);
+pub struct LagMonitor(Mutex<HashMap<Id, LagProbe>>);
 
 /// An empty task. It is spawned from outside the runtime, so that it queues like a task woken by the network.
-struct Pulse {
+struct LagProbe {
     runtime: Handle,
     spawned: Instant,
     delay: oneshot::Receiver<Duration>,
     previous_delay: Duration,
 }
 
-impl Pulse {
-    fn spawn(runtime: Handle, previous_delay: Duration) -> Pulse {
+impl LagProbe {
+    fn spawn(runtime: Handle, previous_delay: Duration) -> LagProbe {
         let (spawned, (sender, delay)) = (Instant::now(), oneshot::channel());
         runtime.spawn(async move { sender.send(spawned.elapsed()) });
-        Pulse { runtime, spawned, delay, previous_delay }
+        LagProbe { runtime, spawned, delay, previous_delay }
     }
 
     fn measure_lag(&mut self, now: Instant) -> Duration {
         if now >= self.spawned + PERIOD {
             match self.delay.try_recv() {
                 Err(TryRecvError::Empty) => return self.previous_delay.max(now - self.spawned),
-                delay => *self = Pulse::spawn(self.runtime.clone(), delay.unwrap_or_default()),
+                delay => *self = LagProbe::spawn(self.runtime.clone(), delay.unwrap_or_default()),
             }
         }
         self.previous_delay
     }
 }
 
-impl Pulses {
-    pub fn watch_current(&self) {
+impl LagMonitor {
+    pub fn watch_current_runtime(&self) {
         let (runtime, mut all) = (Handle::current(), self.0.lock());
-        all.entry(runtime.id()).or_insert_with(|| Pulse::spawn(runtime, Duration::ZERO));
+        all.entry(runtime.id()).or_insert_with(|| LagProbe::spawn(runtime, Duration::ZERO));
     }
 
-    pub fn lag(&self, now: Instant) -> Duration {
+    pub fn max_lag(&self, now: Instant) -> Duration {
         let mut all = self.0.lock();
         all.values_mut().map(|it| it.measure_lag(now)).max().unwrap_or_default()
     }
@@ -55,12 +55,12 @@ impl Pulses {
 
 #[test]
 fn a_runtime_lags_while_it_does_not_run() {
-    let (pulses, runtime) = (Pulses::default(), tokio::runtime::Builder::new_current_thread().enable_all().build());
+    let (pulses, runtime) = (LagMonitor::default(), tokio::runtime::Builder::new_current_thread().enable_all().build());
     let (runtime, stall) = (runtime.expect("it starts"), Duration::from_mins(1));
-    runtime.block_on(async { pulses.watch_current() });
-    assert!(pulses.lag(Instant::now() + stall) >= stall);
+    runtime.block_on(async { pulses.watch_current_runtime() });
+    assert!(pulses.max_lag(Instant::now() + stall) >= stall);
     runtime.block_on(async { tokio::time::sleep(PERIOD).await });
-    assert!(pulses.lag(Instant::now() + stall) < stall);
+    assert!(pulses.max_lag(Instant::now() + stall) < stall);
     drop(runtime);
-    assert_eq!(pulses.lag(Instant::now() + stall), Duration::ZERO);
+    assert_eq!(pulses.max_lag(Instant::now() + stall), Duration::ZERO);
 }

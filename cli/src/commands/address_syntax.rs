@@ -17,62 +17,64 @@ struct Line {
 }
 
 /// Parses a text at one place that expects an address. The error is the reason for rejecting it.
-type Entrance = Box<dyn Fn(&str) -> Result<(), String>>;
+type AddressParser = Box<dyn Fn(&str) -> Result<(), String>>;
 
-fn line(words: &'static [&'static str]) -> (String, Entrance) {
-    let entrance = move |text: &str| {
+fn cli_parser(words: &'static [&'static str]) -> (String, AddressParser) {
+    let parser = move |text: &str| {
         let words = words.iter().map(|word| if *word == "ADDRESS" { text } else { word });
         Line::try_parse_from(std::iter::once("holdfast").chain(words)).map(drop).map_err(|error| error.to_string())
     };
-    (words.join(" "), Box::new(entrance))
+    (words.join(" "), Box::new(parser))
 }
 
-fn message(name: &str, command: fn(String) -> v1::command::Action) -> (String, Entrance) {
-    let entrance = move |text: &str| {
+fn grpc_parser(name: &str, command: fn(String) -> v1::command::Action) -> (String, AddressParser) {
+    let parser = move |text: &str| {
         let message = v1::Command { action: Some(command(text.to_owned())) };
         Action::from_message(message).map(drop).map_err(|invalid| invalid.to_string())
     };
-    (name.to_owned(), Box::new(entrance))
+    (name.to_owned(), Box::new(parser))
 }
 
-fn manifest(name: &str, text: &'static str) -> (String, Entrance) {
-    let entrance = move |address: &str| {
+fn manifest_parser(name: &str, text: &'static str) -> (String, AddressParser) {
+    let parser = move |address: &str| {
         let address = serde_json::Value::from(address).to_string();
-        let read = manifests::read_text("x.yaml", &text.replace("ADDRESS", &address)).map_err(joined)?;
-        translate::plan(read.objects(), &Source::Api, None).map(drop).map_err(joined)
+        let read = manifests::read_text("x.yaml", &text.replace("ADDRESS", &address)).map_err(join_problems)?;
+        translate::plan(read.objects(), &Source::Api, None).map(drop).map_err(join_problems)
     };
-    (name.to_owned(), Box::new(entrance))
+    (name.to_owned(), Box::new(parser))
 }
 
-fn joined(problems: impl IntoIterator<Item: ToString>) -> String {
+fn join_problems(problems: impl IntoIterator<Item: ToString>) -> String {
     problems.into_iter().map(|problem| problem.to_string()).collect::<Vec<_>>().join("; ")
 }
 
-fn entrances() -> Vec<(String, Entrance)> {
+fn all_parsers() -> Vec<(String, AddressParser)> {
     use v1::command::Action as Kind;
     vec![
-        line(&["grant", "vm", "--pool", "p", "--address", "ADDRESS"]),
-        line(&["grant", "get", "ADDRESS"]),
-        line(&["history", "ADDRESS"]),
-        line(&["explain", "shop/web", "--to", "ADDRESS"]),
-        line(&["watch", "--address", "ADDRESS"]),
-        line(&["pin", "e", "n", "--address", "ADDRESS"]),
-        line(&["unpin", "e", "--address", "ADDRESS"]),
+        cli_parser(&["grant", "vm", "--pool", "p", "--address", "ADDRESS"]),
+        cli_parser(&["grant", "get", "ADDRESS"]),
+        cli_parser(&["history", "ADDRESS"]),
+        cli_parser(&["explain", "shop/web", "--to", "ADDRESS"]),
+        cli_parser(&["watch", "--address", "ADDRESS"]),
+        cli_parser(&["pin", "e", "n", "--address", "ADDRESS"]),
+        cli_parser(&["unpin", "e", "--address", "ADDRESS"]),
         ("wire::address".to_owned(), Box::new(|text| wire::address("f", text).map(drop).map_err(|it| it.to_string()))),
         (
             "Reference".to_owned(),
             Box::new(|text| Subject::of(reference("Address", text)).map(drop).map_err(|it| it.to_string())),
         ),
-        message("Grant", |address| {
+        grpc_parser("Grant", |address| {
             let owner = Some(v1::Owner { name: "vm".into(), ..v1::Owner::default() });
             Kind::Grant(v1::Grant { owner, kind: "IPPool".into(), pools: vec!["p".into()], addresses: vec![address] })
         }),
-        message("Pin", |address| Kind::Pin(v1::Pin { egress: "e".into(), address: Some(address), node: "n".into() })),
-        message("PutEgress", |address| {
+        grpc_parser("Pin", |address| {
+            Kind::Pin(v1::Pin { egress: "e".into(), address: Some(address), node: "n".into() })
+        }),
+        grpc_parser("PutEgress", |address| {
             let item = v1::EgressItem { pool: Some("p".into()), address: Some(address) };
             Kind::PutEgress(v1::PutEgress { name: "e".into(), items: vec![item], ..v1::PutEgress::default() })
         }),
-        message("Reserve", |address| {
+        grpc_parser("Reserve", |address| {
             let spec = v1::ReserveSpec {
                 fixed: vec![address],
                 contiguity: "preferred".into(),
@@ -83,32 +85,32 @@ fn entrances() -> Vec<(String, Entrance)> {
             let id = v1::Reference { namespace: "db".into(), name: "pg".into(), ..v1::Reference::default() };
             Kind::Reserve(v1::Reserve { id: Some(id), uid: "u".into(), spec: Some(spec) })
         }),
-        manifest(
+        manifest_parser(
             "subnetInfo.gateway",
             "{apiVersion: crd.antrea.io/v1beta1, kind: IPPool, metadata: {name: p}, spec: {ipRanges: [{cidr: \
              10.0.0.0/25}], subnetInfo: {gateway: ADDRESS, prefixLength: 24}}}",
         ),
-        manifest(
+        manifest_parser(
             "ipRanges[0].start",
             "{apiVersion: crd.antrea.io/v1beta1, kind: ExternalIPPool, metadata: {name: p}, spec: {ipRanges: \
              [{start: ADDRESS, end: 10.0.0.9}], nodeSelector: {}}}",
         ),
-        manifest(
+        manifest_parser(
             "ipRanges[0].end",
             "{apiVersion: crd.antrea.io/v1beta1, kind: ExternalIPPool, metadata: {name: p}, spec: {ipRanges: \
              [{start: 10.0.0.2, end: ADDRESS}], nodeSelector: {}}}",
         ),
-        manifest(
+        manifest_parser(
             "egressIP",
             "{apiVersion: crd.antrea.io/v1beta1, kind: Egress, metadata: {name: e}, spec: {appliedTo: {}, \
              externalIPPool: p, egressIP: ADDRESS}}",
         ),
-        manifest(
+        manifest_parser(
             "egressIPs[0]",
             "{apiVersion: crd.antrea.io/v1beta1, kind: Egress, metadata: {name: e}, spec: {appliedTo: {}, \
              externalIPPools: [p], egressIPs: [ADDRESS]}}",
         ),
-        manifest(
+        manifest_parser(
             "pod-ips",
             "{apiVersion: apps/v1, kind: StatefulSet, metadata: {name: s}, spec: {replicas: 1, template: {metadata: \
              {annotations: {ipam.antrea.io/ippools: p, ipam.antrea.io/pod-ips: ADDRESS}}}}}",
@@ -118,8 +120,8 @@ fn entrances() -> Vec<(String, Entrance)> {
 
 #[test]
 fn cli_grpc_and_manifests_accept_the_same_address_syntax() {
-    for (name, entrance) in entrances() {
-        assert_eq!(entrance("10.0.0.5"), Ok(()), "{name}");
+    for (name, parser) in all_parsers() {
+        assert_eq!(parser("10.0.0.5"), Ok(()), "{name}");
         for (text, why) in [
             ("::ffff:10.0.0.5", "write 10.0.0.5"),
             ("::ffff:a00:5", "write 10.0.0.5"),
@@ -130,7 +132,7 @@ fn cli_grpc_and_manifests_accept_the_same_address_syntax() {
             ("10.0.0.5 10.0.0.6", "address"),
             ("web", "address"),
         ] {
-            let refused = entrance(text).expect_err(&format!("{name}: {text:?} is taken"));
+            let refused = parser(text).expect_err(&format!("{name}: {text:?} is taken"));
             assert!(refused.contains(text) && refused.contains(why), "{name}: {text:?}: {refused}");
         }
     }

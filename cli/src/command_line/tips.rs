@@ -6,10 +6,10 @@ use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgMatches, Error};
 
-use crate::plugin::typed;
+use crate::plugin::command_name;
 
 /// Subcommands and flags of kubectl and etcdctl, each with a tip.
-const HABITS: [(&[&str], &str); 10] = [
+const OTHER_TOOL_TIPS: [(&[&str], &str); 10] = [
     (&["get", "list", "ls"], "the noun comes first, as in `holdfast pool list` and `holdfast egress get NAME`"),
     (&["describe"], "`holdfast explain NAME` describes an object"),
     (&["endpoint", "health", "alarm"], "`holdfast status` shows the health of each endpoint"),
@@ -32,16 +32,16 @@ const HABITS: [(&[&str], &str); 10] = [
 const VERBS: [&str; 7] = ["show", "describe", "status", "delete", "remove", "rm", "revoke"];
 
 /// Adds a tip to an error, if there is one.
-pub fn added(mut error: Error, words: &[OsString]) -> Error {
+pub fn add_tip(mut error: Error, words: &[OsString]) -> Error {
     let context = |kind| match error.get(kind) {
         Some(ContextValue::String(text)) => Some(text.as_str()),
         _ => None,
     };
     let tip = match error.kind() {
-        ErrorKind::InvalidSubcommand => context(ContextKind::InvalidSubcommand).and_then(habit),
-        ErrorKind::UnknownArgument => context(ContextKind::InvalidArg).and_then(habit),
+        ErrorKind::InvalidSubcommand => context(ContextKind::InvalidSubcommand).and_then(tip_for_word),
+        ErrorKind::UnknownArgument => context(ContextKind::InvalidArg).and_then(tip_for_word),
         ErrorKind::InvalidValue | ErrorKind::ValueValidation => {
-            context(ContextKind::InvalidValue).and_then(|value| variable(value, words))
+            context(ContextKind::InvalidValue).and_then(|value| tip_for_variable(value, words))
         }
         _ => None,
     };
@@ -54,13 +54,13 @@ pub fn added(mut error: Error, words: &[OsString]) -> Error {
     error
 }
 
-fn habit(word: &str) -> Option<String> {
-    let (_, tip) = HABITS.iter().find(|(words, _)| words.contains(&word))?;
-    Some(tip.replace("`holdfast ", &format!("`{} ", typed())))
+fn tip_for_word(word: &str) -> Option<String> {
+    let (_, tip) = OTHER_TOOL_TIPS.iter().find(|(words, _)| words.contains(&word))?;
+    Some(tip.replace("`holdfast ", &format!("`{} ", command_name())))
 }
 
 /// Clap names the flag even if the value is from its variable.
-fn variable(value: &str, words: &[OsString]) -> Option<String> {
+fn tip_for_variable(value: &str, words: &[OsString]) -> Option<String> {
     let has_value = |text: &OsString| text.to_string_lossy().split([',', '=']).any(|part| part == value);
     let is_source = |(name, text): &(OsString, OsString)| {
         name.to_string_lossy().starts_with("HOLDFAST_") && (text == value || has_value(text))
@@ -78,7 +78,7 @@ pub fn refuse_verb_as_owner(matches: &ArgMatches, words: &[OsString]) -> Result<
             format!(
                 "the subcommands of grant are list, get and release\n\n  tip: for an owner named {owner}, write \
                  `{} grant --pool POOL -- {owner}`\n",
-                typed()
+                command_name()
             ),
         )),
         None => Ok(()),

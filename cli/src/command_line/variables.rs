@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use clap::Command;
 
 /// A subcommand, another component's variable that is easily mistaken for its own, and the correct variable.
-const TWINS: [(&str, &str, &str); 5] = [
+const CONFUSABLE_VARIABLES: [(&str, &str, &str); 5] = [
     ("agent", "HOLDFAST_EGRESS_GATEWAY", "HOLDFAST_AGENT_GATEWAY"),
     ("agent", "HOLDFAST_EGRESS_RESTART_LEASE", "HOLDFAST_RESTART_LEASE"),
     ("agent", "HOLDFAST_DATA_DIR", "HOLDFAST_AGENT_DIR"),
@@ -15,14 +15,14 @@ const TWINS: [(&str, &str, &str); 5] = [
     ("serve", "HOLDFAST_RESTART_LEASE", "HOLDFAST_EGRESS_RESTART_LEASE"),
 ];
 /// From this Jaro similarity on, a known name is suggested.
-const SIMILAR: f64 = 0.8;
+const SIMILARITY_MIN: f64 = 0.8;
 const PREFIX: &str = "HOLDFAST_";
 
 /// Returns a warning for each variable that no subcommand reads, or that is set instead of the subcommand's own.
-pub fn unread(command: &Command, subcommand: Option<&str>) -> Vec<String> {
+pub fn unused_variable_warnings(command: &Command, subcommand: Option<&str>) -> Vec<String> {
     let known = known(command);
     let warning = |name: &str| {
-        let twin = TWINS.iter().find(|(of, other, _)| Some(*of) == subcommand && *other == name);
+        let twin = CONFUSABLE_VARIABLES.iter().find(|(of, other, _)| Some(*of) == subcommand && *other == name);
         let meant = match twin {
             Some((.., own)) if std::env::var_os(own).is_none() => Some(*own),
             _ if known.contains(name) => return None,
@@ -46,7 +46,7 @@ fn known(command: &Command) -> BTreeSet<&str> {
 fn most_similar<'a>(name: &str, known: &BTreeSet<&'a str>) -> Option<&'a str> {
     let similarity = |other: &str| strsim::jaro(name.trim_start_matches(PREFIX), other.trim_start_matches(PREFIX));
     let best = known.iter().copied().max_by(|one, other| similarity(one).total_cmp(&similarity(other)));
-    best.filter(|best| similarity(best) >= SIMILAR)
+    best.filter(|best| similarity(best) >= SIMILARITY_MIN)
 }
 
 /// Whether the kubelet has set it for a Service whose name begins with `holdfast`.

@@ -7,38 +7,38 @@ use std::sync::Arc;
 use futures::stream::{FuturesUnordered, StreamExt};
 use holdfast_api::raft::v1::IdentifyResponse;
 
-use super::rivals::RivalCheck;
+use super::duplicate_restore::DuplicateRestoreCheck;
 use crate::election::LeaderContact;
 use crate::error::Error;
 use crate::lifecycle::Lifecycle;
-use crate::network::Inviter;
+use crate::network::JoinClient;
 use crate::storage::data_dir::Marker;
 use crate::types::{ClusterId, Member, NodeId, Raft};
 
 /// Stops this replica once a member's address answers for a cluster that supersedes this one.
-pub(crate) struct Succession {
+pub(crate) struct SupersededCheck {
     pub(crate) node: NodeId,
     pub(crate) name: String,
     pub(crate) data_dir: PathBuf,
     pub(crate) raft: Raft,
-    pub(crate) inviter: Inviter,
-    pub(crate) rival_check: RivalCheck,
+    pub(crate) join_client: JoinClient,
+    pub(crate) duplicate_restore_check: DuplicateRestoreCheck,
     pub(crate) contact: Arc<LeaderContact>,
     pub(crate) lifecycle: Lifecycle,
 }
 
-impl Succession {
+impl SupersededCheck {
     /// Checks at startup, before this replica may vote, and then whenever it follows no leader. So a leader checks too:
     /// the lost members may come back together and form a quorum.
-    pub(crate) async fn watch(self) {
+    pub(crate) async fn run(self) {
         loop {
-            if let Some(what) = self.successor().await {
-                return self.lifecycle.fail(&mark_superseded(&self.data_dir, &self.name, what));
+            if let Some(what) = self.find_superseding_cluster().await {
+                return self.lifecycle.report_fatal(&mark_superseded(&self.data_dir, &self.name, what));
             }
             loop {
-                let heard = self.contact.last_followed();
-                tokio::time::sleep(self.inviter.timings.election_max).await;
-                if self.contact.last_followed() == heard {
+                let last_contact = self.contact.last_contact();
+                tokio::time::sleep(self.join_client.timings.election_max).await;
+                if self.contact.last_contact() == last_contact {
                     break;
                 }
             }
@@ -46,7 +46,7 @@ impl Succession {
     }
 
     /// Describes the cluster that has superseded this replica's, if there is one.
-    async fn successor(&self) -> Option<String> {
+    async fn find_superseding_cluster(&self) -> Option<String> {
         // Neither the ledger's store nor openraft's metrics need have the members right after the start.
         let members = self.raft.with_raft_state(|state| {
             let nodes = state.membership_state.effective().nodes();
@@ -54,12 +54,12 @@ impl Succession {
         });
         let members = members.await.ok()?;
         if members.keys().eq([&self.node]) {
-            return self.rival_check.find_rival(false).await;
+            return self.duplicate_restore_check.find_conflicting_restore(false).await;
         }
-        let own = self.inviter.peers.cluster()?;
+        let own = self.join_client.peers.cluster()?;
         let mut answers = FuturesUnordered::new();
         for (_, member) in members.iter().filter(|(node, _)| **node != self.node) {
-            answers.push(self.inviter.identify(&member.address));
+            answers.push(self.join_client.identify(&member.address));
         }
         while let Some(answer) = answers.next().await {
             if let Ok(answer) = answer
@@ -95,7 +95,7 @@ pub(crate) fn mark_superseded(data_dir: &Path, name: &str, what: String) -> Erro
     Error::Superseded { path: data_dir.to_owned(), what, name: name.to_owned() }
 }
 
-pub(crate) fn refuse_superseded(data_dir: &Path, name: &str) -> Result<(), Error> {
+pub(crate) fn ensure_not_superseded(data_dir: &Path, name: &str) -> Result<(), Error> {
     match Marker::Superseded.read(data_dir)? {
         Some(what) => Err(Error::Superseded { path: data_dir.to_owned(), what, name: name.to_owned() }),
         None => Ok(()),

@@ -1,7 +1,7 @@
 //! Checks the account's RBAC permissions against the roles in `deploy/`.
 
 use futures::{StreamExt, TryStreamExt, stream};
-use holdfast_k8s_client::{RequestError, answered};
+use holdfast_k8s_client::{RequestError, with_timeout};
 use holdfast_statemachine::adopt::Mode;
 use k8s_openapi::api::authorization::v1::{ResourceAttributes, SelfSubjectAccessReview, SelfSubjectAccessReviewSpec};
 use k8s_openapi::api::rbac::v1::PolicyRule;
@@ -13,9 +13,9 @@ use super::finding::Finding;
 
 const STANDALONE: &str = include_str!("../../../deploy/standalone/rbac.yaml");
 const ANTREA: &str = include_str!("../../../deploy/antrea/rbac.yaml");
-const AT_A_TIME: usize = 8;
+const CONCURRENT_REVIEWS_MAX: usize = 8;
 /// The maximum number of missing permissions in a finding.
-const NAMED_MAX: usize = 8;
+const LISTED_MAX: usize = 8;
 
 /// Checks that this account has every permission that the mode needs.
 pub async fn check(client: &Client, mode: Mode) -> Finding {
@@ -23,55 +23,58 @@ pub async fn check(client: &Client, mode: Mode) -> Finding {
         Mode::Standalone => "deploy/standalone/rbac.yaml",
         Mode::Antrea => "deploy/antrea/rbac.yaml",
     };
-    ask(client, "rights of this account", needed(mode), file).await
+    check_permissions(client, "rights of this account", required_permissions(mode), file).await
 }
 
 /// Checks these permissions with `SelfSubjectAccessReview` requests. `file` is the manifest that grants them.
-pub async fn ask(client: &Client, about: &str, needed: Vec<ResourceAttributes>, file: &str) -> Finding {
+pub async fn check_permissions(client: &Client, about: &str, needed: Vec<ResourceAttributes>, file: &str) -> Finding {
     let total = needed.len();
     let asked = stream::iter(needed).map(|right| async move { Ok((is_granted(client, &right).await?, right)) });
-    let answers: Result<Vec<(bool, ResourceAttributes)>, RequestError> = asked.buffered(AT_A_TIME).try_collect().await;
+    let answers: Result<Vec<(bool, ResourceAttributes)>, RequestError> =
+        asked.buffered(CONCURRENT_REVIEWS_MAX).try_collect().await;
     let missing: Vec<String> = match answers {
-        Ok(answers) => answers.iter().filter(|(granted, _)| !granted).map(|(_, right)| text(right)).collect(),
+        Ok(answers) => {
+            answers.iter().filter(|(granted, _)| !granted).map(|(_, right)| format_permission(right)).collect()
+        }
         Err(error) => return Finding::unknown(about, &error.to_string()),
     };
     if missing.is_empty() {
-        return Finding::fit(about, format!("all {total} required RBAC permissions are granted"));
+        return Finding::passed(about, format!("all {total} required RBAC permissions are granted"));
     }
-    let unnamed = missing.len().saturating_sub(NAMED_MAX);
+    let unnamed = missing.len().saturating_sub(LISTED_MAX);
     let rest = (unnamed > 0).then(|| format!("and {unnamed} more"));
-    let named: Vec<String> = missing.into_iter().take(NAMED_MAX).chain(rest).collect();
+    let named: Vec<String> = missing.into_iter().take(LISTED_MAX).chain(rest).collect();
     let todo =
         format!("apply your installation's manifests with kubectl, or grant this account the permissions in {file}");
-    Finding::unfit(about, format!("missing RBAC permissions: {}", named.join(", ")), todo)
+    Finding::failed(about, format!("missing RBAC permissions: {}", named.join(", ")), todo)
 }
 
 async fn is_granted(client: &Client, right: &ResourceAttributes) -> Result<bool, RequestError> {
     let spec = SelfSubjectAccessReviewSpec { resource_attributes: Some(right.clone()), ..Default::default() };
     let review = SelfSubjectAccessReview { spec, ..Default::default() };
     let reviews = Api::<SelfSubjectAccessReview>::all(client.clone());
-    let answer = answered(reviews.create(&PostParams::default(), &review)).await?;
+    let answer = with_timeout(reviews.create(&PostParams::default(), &review)).await?;
     Ok(answer.status.is_some_and(|status| status.allowed))
 }
 
 /// The permissions that the mode's manifest grants.
-fn needed(mode: Mode) -> Vec<ResourceAttributes> {
+fn required_permissions(mode: Mode) -> Vec<ResourceAttributes> {
     let manifest = match mode {
         Mode::Standalone => STANDALONE,
         Mode::Antrea => ANTREA,
     };
-    granted(manifest, "ClusterRole")
+    parse_role_permissions(manifest, "ClusterRole")
 }
 
 /// The permissions of a manifest's first `ClusterRole` or `Role`.
-pub fn granted(manifest: &str, kind: &str) -> Vec<ResourceAttributes> {
+pub fn parse_role_permissions(manifest: &str, kind: &str) -> Vec<ResourceAttributes> {
     let objects: Vec<Value> = serde_saphyr::from_multiple(manifest).expect("a test reads our own manifest");
     let role = objects.into_iter().find(|object| object["kind"] == kind).unwrap_or_default();
     let rules: Vec<PolicyRule> = serde_json::from_value(role["rules"].clone()).expect("a test reads our own manifest");
-    rules.iter().flat_map(of_rule).collect()
+    rules.iter().flat_map(expand_rule).collect()
 }
 
-fn of_rule(rule: &PolicyRule) -> Vec<ResourceAttributes> {
+fn expand_rule(rule: &PolicyRule) -> Vec<ResourceAttributes> {
     let names: Vec<Option<&String>> = match &rule.resource_names {
         Some(names) => names.iter().map(Some).collect(),
         None => vec![None],
@@ -96,7 +99,7 @@ fn of_rule(rule: &PolicyRule) -> Vec<ResourceAttributes> {
 }
 
 /// Formats a permission such as `update ippools/status`.
-fn text(right: &ResourceAttributes) -> String {
+fn format_permission(right: &ResourceAttributes) -> String {
     let verb = right.verb.as_deref().unwrap_or_default();
     let resource = right.resource.as_deref().unwrap_or_default();
     let part = right.subresource.as_ref().map_or(String::new(), |part| format!("/{part}"));
@@ -106,7 +109,7 @@ fn text(right: &ResourceAttributes) -> String {
 
 #[test]
 fn the_required_permissions_come_from_the_manifests() {
-    let texts = |mode| needed(mode).iter().map(text).collect::<Vec<_>>();
+    let texts = |mode| required_permissions(mode).iter().map(format_permission).collect::<Vec<_>>();
     let (standalone, antrea) = (texts(Mode::Standalone), texts(Mode::Antrea));
     for right in
         ["update ippools/status", "create leases holdfast", "get customresourcedefinitions ippools.crd.antrea.io"]

@@ -11,7 +11,7 @@ use super::Store;
 use super::disk::Disk;
 use super::error::StoreError;
 use super::kind_digests::KindDigests;
-use super::open::{is_damage, remove};
+use super::open::{is_damage, remove_path};
 use crate::kinds::KINDS;
 
 /// The copy. [`Store::open`] removes one that a crash has left, because no store is ever in the database of this number.
@@ -30,15 +30,15 @@ impl Store {
     pub fn check_files(&self) -> Result<(), StoreError> {
         let copy = self.dir.join(COPY);
         let checked = self.check_copies(&copy);
-        checked.and(remove(&copy))
+        checked.and(remove_path(&copy))
     }
 
     fn check_copies(&self, copy: &Path) -> Result<(), StoreError> {
-        remove(copy)?;
-        if self.copy_while_written(copy).is_ok_and(|is_sound| is_sound) {
+        remove_path(copy)?;
+        if self.check_online_copy(copy).is_ok_and(|is_sound| is_sound) {
             return Ok(());
         }
-        remove(copy)?;
+        remove_path(copy)?;
         let written = {
             let writer = self.writer.lock();
             // A reader may make sled write, too.
@@ -47,16 +47,16 @@ impl Store {
             copy_files(disk.path(), copy)?;
             writer.kinds.clone()
         };
-        let kinds = differing(copy, &written)?;
+        let kinds = find_corrupt_kinds(copy, &written)?;
         if kinds.is_empty() { Ok(()) } else { Err(StoreError::Rotten { kinds }) }
     }
 
     /// Copies the files without blocking entries. Returns whether the copy is valid and has all earlier writes.
-    fn copy_while_written(&self, copy: &Path) -> Result<bool, StoreError> {
+    fn check_online_copy(&self, copy: &Path) -> Result<bool, StoreError> {
         let disk = self.disk.read();
         let before = self.meta();
         disk.flush()?;
-        forget_cached(disk.path())?;
+        drop_page_cache(disk.path())?;
         copy_files(disk.path(), copy)?;
         let is_at_rest = before == self.meta();
         drop(disk);
@@ -71,24 +71,24 @@ impl Store {
 }
 
 /// The kinds of rows in a database that are not as they were written, or are damaged. All, if it is too damaged to open.
-fn differing(path: &Path, written: &KindDigests) -> Result<Vec<&'static str>, StoreError> {
-    let Some(disk) = unless_damaged(Disk::open(path, CACHE_BYTES))? else {
+fn find_corrupt_kinds(path: &Path, written: &KindDigests) -> Result<Vec<&'static str>, StoreError> {
+    let Some(disk) = none_if_damaged(Disk::open(path, CACHE_BYTES))? else {
         return Ok(KINDS.iter().map(|kind| kind.name).chain([HISTORY]).collect());
     };
     let mut kinds = Vec::new();
     for kind in KINDS {
-        if unless_damaged(disk.digest_of_kind(kind.tag))? != Some(written.of(kind.tag)) {
+        if none_if_damaged(disk.digest_of_kind(kind.tag))? != Some(written.get(kind.tag)) {
             kinds.push(kind.name);
         }
     }
-    if unless_damaged(disk.read_history())?.is_none() {
+    if none_if_damaged(disk.verify_history_pages())?.is_none() {
         kinds.push(HISTORY);
     }
     Ok(kinds)
 }
 
 /// `None` if the data is damaged. A full disk or too many open files say nothing about the data, and stay errors.
-fn unless_damaged<T>(read: Result<T, StoreError>) -> Result<Option<T>, StoreError> {
+fn none_if_damaged<T>(read: Result<T, StoreError>) -> Result<Option<T>, StoreError> {
     match read {
         Err(error) if is_damage(&error) => Ok(None),
         read => read.map(Some),
@@ -96,7 +96,7 @@ fn unless_damaged<T>(read: Result<T, StoreError>) -> Result<Option<T>, StoreErro
 }
 
 /// Evicts the files from the page cache, so that the next read comes from disk.
-fn forget_cached(path: &Path) -> Result<(), StoreError> {
+fn drop_page_cache(path: &Path) -> Result<(), StoreError> {
     for item in fs::read_dir(path).map_err(StoreError::io("list", path))? {
         let below = item.map_err(StoreError::io("list", path))?.path();
         if below.is_file() {
@@ -132,7 +132,7 @@ mod tests {
     #[test]
     fn an_os_error_opening_the_copy_is_not_corruption() {
         let file = tempfile::NamedTempFile::new().expect("a file");
-        let found = differing(&file.path().join("below-a-file"), &KindDigests::default());
+        let found = find_corrupt_kinds(&file.path().join("below-a-file"), &KindDigests::default());
         assert!(found.is_err(), "{found:?}");
     }
 }

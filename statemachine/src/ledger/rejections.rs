@@ -14,7 +14,7 @@ pub(super) fn unknown(kind: &str, name: &str) -> Rejection {
 }
 
 /// Rejects a change to an object that another source manages: R1.11, R1.12, R15.19.
-pub(super) fn same_source(kind: &str, name: &str, recorded: &Source, asking: &Source) -> Result<(), Rejection> {
+pub(super) fn check_same_source(kind: &str, name: &str, recorded: &Source, asking: &Source) -> Result<(), Rejection> {
     if recorded == asking {
         return Ok(());
     }
@@ -22,16 +22,21 @@ pub(super) fn same_source(kind: &str, name: &str, recorded: &Source, asking: &So
 }
 
 /// Rejects the release of another source's grant or binding, unless the source is `api`: R1.14.
-pub(super) fn may_end(kind: &str, owner: &OwnerRef, recorded: &Source, asking: &Source) -> Result<(), Rejection> {
-    if *asking == Source::Api { Ok(()) } else { same_source(kind, &owner.to_string(), recorded, asking) }
+pub(super) fn check_may_release(
+    kind: &str,
+    owner: &OwnerRef,
+    recorded: &Source,
+    asking: &Source,
+) -> Result<(), Rejection> {
+    if *asking == Source::Api { Ok(()) } else { check_same_source(kind, &owner.to_string(), recorded, asking) }
 }
 
 /// The outcome of a release that names something that is not held: R1.16, R15.17.
-pub(super) fn not_held(held_by_uid: Option<Name>, revision: Option<Revision>) -> Outcome {
+pub(super) fn not_held_outcome(held_by_uid: Option<Name>, revision: Option<Revision>) -> Outcome {
     Outcome { notes: vec![Note::NotHeld { held_by_uid, revision }], ..Outcome::default() }
 }
 
-pub(super) fn at_most(field: &str, count: usize, most: usize, unit: &str) -> Result<(), Rejection> {
+pub(super) fn check_at_most(field: &str, count: usize, most: usize, unit: &str) -> Result<(), Rejection> {
     if count > most {
         return Err(malformed(field, &format!("{count} {unit}"), &format!("at most {most} {unit}")));
     }

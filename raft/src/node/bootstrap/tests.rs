@@ -79,14 +79,14 @@ impl Passive {
     }
 
     /// Runs bootstrap up to the step `last`, once the others respond.
-    fn form(&self, last: Step) {
+    fn form(&self, last: BootstrapStep) {
         let replica = self.replica.clone();
         let give_up = Instant::now() + Duration::from_secs(30);
         self.runtime.block_on(async move {
             loop {
-                match form(&replica, last).await {
+                match coordinate_bootstrap(&replica, last).await {
                     Ok(()) => return,
-                    Err(Obstacle::Wait(why)) => assert!(Instant::now() < give_up, "{why}"),
+                    Err(BootstrapError::Retry(why)) => assert!(Instant::now() < give_up, "{why}"),
                     Err(other) => panic!("{other:?}"),
                 }
                 tokio::task::yield_now().await;
@@ -100,11 +100,11 @@ impl Passive {
         self.runtime.block_on(async move {
             let deadline = Instant::now() + Duration::from_secs(30);
             let is_led = async || match replica.running() {
-                Some(running) => running.reads.wait(deadline).await.is_ok(),
+                Some(running) => running.reads.wait_until_linearizable(deadline).await.is_ok(),
                 None => false,
             };
             while !is_led().await {
-                assert!(Instant::now() < deadline, "{}", replica.not_ready());
+                assert!(Instant::now() < deadline, "{}", replica.not_ready_reason());
                 tokio::task::yield_now().await;
             }
         });
@@ -126,21 +126,21 @@ fn configs(dir: &std::path::Path) -> Vec<NodeConfig> {
 
 /// Crashes the first member after the step `last`, and the others too if `all_crash` is set. Then bootstrap starts
 /// again.
-fn crash_after(last: Step, all_crash: bool) {
+fn crash_after(last: BootstrapStep, all_crash: bool) {
     let dir = tempfile::tempdir().expect("a directory");
     let configs = configs(dir.path());
     let first = start(configs[0].clone());
     let mut rest: Vec<_> = configs[1..].iter().cloned().map(start).collect();
     first.form(last);
     let recorded = ClusterRecord::load(&configs[0].data_dir).expect("the file is sound").map(|group| group.cluster);
-    assert_eq!(recorded.is_some(), last >= Step::Recorded);
+    assert_eq!(recorded.is_some(), last >= BootstrapStep::Recorded);
     first.crash();
     if all_crash {
         rest.into_iter().for_each(Passive::crash);
         rest = configs[1..].iter().cloned().map(start).collect();
     }
     let again = start(configs[0].clone());
-    again.form(Step::Started);
+    again.form(BootstrapStep::Started);
     again.wait_led();
     let cluster = again.replica.peers.cluster();
     assert!(cluster.is_some() && (recorded.is_none() || recorded == cluster), "{recorded:?}, then {cluster:?}");
@@ -155,14 +155,20 @@ fn crash_after(last: Step, all_crash: bool) {
 
 #[test]
 fn a_crash_at_any_step_is_harmless() {
-    for last in [Step::Identified, Step::Recorded, Step::Joined(0), Step::Joined(1), Step::Joined(2)] {
+    for last in [
+        BootstrapStep::Identified,
+        BootstrapStep::Recorded,
+        BootstrapStep::Joined(0),
+        BootstrapStep::Joined(1),
+        BootstrapStep::Joined(2),
+    ] {
         crash_after(last, false);
     }
 }
 
 #[test]
 fn a_crash_of_all_replicas_at_any_step_is_harmless() {
-    for last in [Step::Recorded, Step::Joined(1), Step::Joined(2)] {
+    for last in [BootstrapStep::Recorded, BootstrapStep::Joined(1), BootstrapStep::Joined(2)] {
         crash_after(last, true);
     }
 }
@@ -172,13 +178,13 @@ fn a_member_that_loses_its_data_before_the_start_joins_under_a_new_id() {
     let dir = tempfile::tempdir().expect("a directory");
     let configs = configs(dir.path());
     let mut all: Vec<_> = configs.iter().cloned().map(start).collect();
-    all[0].form(Step::Joined(2));
-    let former = all[2].replica.node();
+    all[0].form(BootstrapStep::Joined(2));
+    let former = all[2].replica.node_id();
     all.pop().expect("three").crash();
     wipe(&configs[2].data_dir);
     all.push(start(configs[2].clone()));
-    assert_ne!(all[2].replica.node(), former);
-    all[0].form(Step::Started);
+    assert_ne!(all[2].replica.node_id(), former);
+    all[0].form(BootstrapStep::Started);
     all[0].wait_led();
     all[2].wait_led();
     all.into_iter().for_each(Passive::crash);
@@ -194,8 +200,8 @@ fn replicas_with_different_initial_members_do_not_bootstrap() {
     let why = first.runtime.block_on(async {
         let give_up = Instant::now() + Duration::from_secs(30);
         loop {
-            match form(&first.replica, Step::Started).await {
-                Err(Obstacle::Wait(why)) if why.contains("need the same --initial-members") => return why,
+            match coordinate_bootstrap(&first.replica, BootstrapStep::Started).await {
+                Err(BootstrapError::Retry(why)) if why.contains("need the same --initial-members") => return why,
                 other => assert!(Instant::now() < give_up, "{other:?}"),
             }
             tokio::task::yield_now().await;
@@ -207,7 +213,7 @@ fn replicas_with_different_initial_members_do_not_bootstrap() {
     second.crash();
     configs[1].initial_members = usual;
     let second = start(configs[1].clone());
-    first.form(Step::Started);
+    first.form(BootstrapStep::Started);
     first.wait_led();
     [first, second, third].into_iter().for_each(Passive::crash);
 }
@@ -217,10 +223,12 @@ fn a_join_request_for_another_replica_is_refused() {
     let dir = tempfile::tempdir().expect("a directory");
     let config = configs(dir.path()).remove(0);
     let passive = start(config.clone());
-    let route = Some(pb::Route { cluster: 7, target: passive.replica.node() ^ 1 });
+    let route = Some(pb::Route { cluster: 7, target: passive.replica.node_id() ^ 1 });
     let request = pb::JoinRequest { token: String::new(), route, members: Vec::new() };
-    let refused =
-        passive.runtime.block_on(join(&passive.replica, &request)).expect_err("the invitation is for another replica");
+    let refused = passive
+        .runtime
+        .block_on(handle_join_request(&passive.replica, &request))
+        .expect_err("the invitation is for another replica");
     assert_eq!(refused.code(), tonic::Code::FailedPrecondition);
     assert_eq!(ClusterRecord::load(&config.data_dir).expect("the file is sound"), None);
     passive.crash();
@@ -230,11 +238,11 @@ fn a_join_request_for_another_replica_is_refused() {
 fn a_first_member_that_is_added_to_a_cluster_stops_bootstrapping() {
     let dir = tempfile::tempdir().expect("a directory");
     let first = start(configs(dir.path()).remove(0));
-    let route = Some(pb::Route { cluster: 7, target: first.replica.node() });
+    let route = Some(pb::Route { cluster: 7, target: first.replica.node_id() });
     let request = pb::JoinRequest { token: String::new(), route, members: Vec::new() };
     first.runtime.block_on(async {
         let forming = tokio::spawn(run(first.replica.clone(), None));
-        join(&first.replica, &request).await.expect("it is empty");
+        handle_join_request(&first.replica, &request).await.expect("it is empty");
         tokio::time::timeout(Duration::from_secs(30), forming).await.expect("the formation ends").expect("no panic");
     });
     first.crash();

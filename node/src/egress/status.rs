@@ -15,9 +15,9 @@ use crate::netlink::network::Network;
 use crate::netlink::nft::Count;
 
 /// The most Node IPs in a report.
-const OWN_MAX: usize = 512;
+const OWN_ADDRESSES_MAX: usize = 512;
 /// The most bytes of routes that it reports to a new leader. A heartbeat must stay below 4 MiB.
-const ROUTES_MAX: usize = 3 << 19;
+const ROUTE_BYTES_MAX: usize = 3 << 19;
 /// The number of additional Nodes to probe, so that a broken tunnel is detected before it is used.
 pub const NEIGHBOURS: usize = 3;
 
@@ -29,7 +29,7 @@ pub struct OrderId {
 }
 
 #[derive(Clone, Default, PartialEq)]
-pub struct Standing {
+pub struct DataPlaneStatus {
     pub report: v1::NodeReport,
     /// The last order whose routes are in the kernel.
     pub applied: OrderId,
@@ -38,19 +38,19 @@ pub struct Standing {
 }
 
 pub struct Reporter {
-    pub next: Standing,
-    sent: Option<Standing>,
-    session: UnboundedSender<Standing>,
+    pub next: DataPlaneStatus,
+    sent: Option<DataPlaneStatus>,
+    session: UnboundedSender<DataPlaneStatus>,
     state: Arc<State>,
 }
 
 impl Reporter {
-    pub fn new(session: UnboundedSender<Standing>, state: Arc<State>) -> Reporter {
-        Reporter { next: Standing::default(), sent: None, session, state }
+    pub fn new(session: UnboundedSender<DataPlaneStatus>, state: Arc<State>) -> Reporter {
+        Reporter { next: DataPlaneStatus::default(), sent: None, session, state }
     }
 
     /// Records that the kernel has this plan, which reflects the orders up to `applied`.
-    pub fn note_plan(&mut self, node: &str, plan: &Plan, applied: OrderId) {
+    pub fn record_plan(&mut self, node: &str, plan: &Plan, applied: OrderId) {
         let nodes = &plan.orders.nodes;
         let later = nodes.range::<str, _>((Excluded(node), Unbounded)).map(|(name, _)| name);
         let neighbours = later.chain(nodes.keys().take_while(|name| name.as_str() < node)).take(NEIGHBOURS);
@@ -64,7 +64,7 @@ impl Reporter {
                 by_destination.destinations = Vec::new();
             }
             *bytes += route.encoded_len();
-            (*bytes <= ROUTES_MAX).then_some(route)
+            (*bytes <= ROUTE_BYTES_MAX).then_some(route)
         });
         self.state.readings().routes = selected.collect();
         let pods = plan.local_pods().map(|(address, pod)| (address, pod.route.pod_uid.clone()));
@@ -72,18 +72,19 @@ impl Reporter {
     }
 
     /// Sends the status if it has changed, or if there are connections to hand over.
-    pub fn send(&mut self, claims: &Claims, network: &Network, hand_overs: Vec<v1::HandOver>) {
+    pub fn send_status(&mut self, claims: &Claims, network: &Network, hand_overs: Vec<v1::HandOver>) {
         let readings = self.state.readings();
         let carried = claims.all.iter().map(|(address, claim)| {
             let Count { packets, bytes } = readings.sent.get(address).map(|(_, count)| *count).unwrap_or_default();
-            let (realised, obstacle) = (claim.is_carried(), claim.obstacle.clone().unwrap_or_default());
+            let (realised, obstacle) = (claim.is_hosted(), claim.blocker.clone().unwrap_or_default());
             let (address, epoch) = (address.to_string(), claim.epoch);
             v1::CarriedAddress { address, epoch, realised, obstacle, packets, bytes, is_leased: false }
         });
         self.next.report.carried = carried.collect();
         // kube-proxy puts the addresses of all Services on a dummy link.
-        let own = network.theirs().filter(|it| network.links.get(&it.link).is_some_and(|link| link.kind != "dummy"));
-        self.next.report.own_addresses = own.map(|it| it.network.addr().to_string()).take(OWN_MAX).collect();
+        let own =
+            network.node_addresses().filter(|it| network.links.get(&it.link).is_some_and(|link| link.kind != "dummy"));
+        self.next.report.own_addresses = own.map(|it| it.network.addr().to_string()).take(OWN_ADDRESSES_MAX).collect();
         if self.sent.as_ref() != Some(&self.next) || !hand_overs.is_empty() {
             let mut standing = self.sent.insert(self.next.clone()).clone();
             standing.report.hand_overs = hand_overs;

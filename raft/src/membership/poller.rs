@@ -14,13 +14,13 @@ use crate::network::members::Members;
 use crate::network::{Peers, wire};
 use crate::status::Build;
 use crate::storage::disk::DataDisk;
-use crate::time::wall_clock::{WallClock, agree};
+use crate::time::wall_clock::{WallClock, clocks_agree};
 use crate::types::{Member, NodeId};
 
-const TIMEOUT: Duration = Duration::from_secs(1);
+const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
-pub(crate) struct Survey {
+pub(crate) struct MemberPoller {
     /// This replica, which is polled locally.
     pub(crate) node: NodeId,
     pub(crate) members: Members,
@@ -41,41 +41,50 @@ pub(crate) struct MemberReport {
     pub(crate) checkpoints: BTreeMap<u64, u128>,
 }
 
-impl Survey {
+impl MemberPoller {
     /// Polls voters and learners concurrently. Each gets a report, even if it did not respond.
-    pub(crate) async fn ask_all(&self) -> BTreeMap<NodeId, MemberReport> {
-        let asked = self.members.all().into_iter().map(|(node, member, voter)| async move {
+    pub(crate) async fn poll_all(&self) -> BTreeMap<NodeId, MemberReport> {
+        let requests = self.members.all().into_iter().map(|(node, member, voter)| async move {
             let (free, build, checkpoints) = if node == self.node {
-                (self.disk.free(), Some(Build::this()), self.checkpoints.all())
+                (self.disk.free_bytes(), Some(Build::current()), self.checkpoints.digests_by_index())
             } else {
-                let answer = self.ask(node, &member, TIMEOUT).await.unwrap_or_default();
+                let answer = self.poll_member(node, &member, POLL_TIMEOUT).await.unwrap_or_default();
                 let free = answer.space.and_then(|space| space.free_bytes);
-                (free, wire::build_of(answer.build), wire::checkpoints_of(&answer.checkpoints))
+                (free, wire::decode_build(answer.build), wire::decode_checkpoints(&answer.checkpoints))
             };
             (node, MemberReport { name: member.name, voter, free, build, checkpoints })
         });
-        join_all(asked).await.into_iter().collect()
+        join_all(requests).await.into_iter().collect()
     }
 
     /// The time of this replica's wall clock, if it is steady and the steady clocks of a majority of voters agree.
     pub(crate) async fn confirm_clock(&self, own: WallClock) -> Option<Millis> {
-        let now = own.steady()?;
+        let now = own.now_if_steady()?;
         let voters = self.members.all().into_iter().filter(|(_, _, voter)| *voter);
         let ask = |(node, member, _): (NodeId, Member, bool)| async move {
-            if node == self.node { Some(now) } else { self.ask(node, &member, TIMEOUT).await?.steady_clock_ms }
+            if node == self.node {
+                Some(now)
+            } else {
+                self.poll_member(node, &member, POLL_TIMEOUT).await?.steady_clock_ms
+            }
         };
         let mut answers: FuturesUnordered<_> = voters.map(ask).collect();
         let mut missing = answers.len() / 2 + 1;
         while missing > 0 {
-            missing -= usize::from(answers.next().await?.is_some_and(|theirs| agree(now, theirs)));
+            missing -= usize::from(answers.next().await?.is_some_and(|theirs| clocks_agree(now, theirs)));
         }
-        own.steady().filter(|later| agree(now, *later))
+        own.now_if_steady().filter(|later| clocks_agree(now, *later))
     }
 
     /// Returns `None` if the member does not respond in time.
-    pub(crate) async fn ask(&self, node: NodeId, member: &Member, timeout: Duration) -> Option<pb::SpaceResponse> {
-        let mut client = self.peers.messages(&member.address).ok()?;
-        let request = pb::SpaceRequest { route: Some(self.peers.route(node)) };
+    pub(crate) async fn poll_member(
+        &self,
+        node: NodeId,
+        member: &Member,
+        timeout: Duration,
+    ) -> Option<pb::SpaceResponse> {
+        let mut client = self.peers.message_client(&member.address).ok()?;
+        let request = pb::SpaceRequest { route: Some(self.peers.route_to(node)) };
         let answer = async {
             match client.space(request).await {
                 // A restart of the member may have broken the connection. The next call reconnects.

@@ -8,14 +8,14 @@ use std::time::{Duration, Instant};
 use holdfast_api::raft::v1 as pb;
 
 use super::change::MemberChange;
-use super::router::send;
+use super::router::forward_change;
 use crate::error::MemberError;
-use crate::network::Inviter;
+use crate::network::JoinClient;
 use crate::time::deadline::pause_before_retry;
 
 /// Sends a change to the replicas at these addresses until it reaches the leader.
-pub(crate) async fn ask_group(
-    inviter: &Inviter,
+pub(crate) async fn forward_from_non_member(
+    join_client: &JoinClient,
     addresses: &[String],
     change: &MemberChange,
     deadline: Instant,
@@ -23,7 +23,7 @@ pub(crate) async fn ask_group(
     let mut why = "this replica is not in a Raft cluster and knows no member of one".to_owned();
     loop {
         for address in addresses {
-            let answer = match inviter.identify(address).await {
+            let answer = match join_client.identify(address).await {
                 Ok(answer) if answer.cluster != 0 => answer,
                 Ok(_) => continue,
                 Err(error) => {
@@ -32,7 +32,7 @@ pub(crate) async fn ask_group(
                 }
             };
             let route = pb::Route { cluster: answer.cluster, target: answer.node };
-            match send(&inviter.peers, address, route, change, deadline).await {
+            match forward_change(&join_client.peers, address, route, change, deadline).await {
                 Ok(done) => return done,
                 Err(error) => why = error.to_string(),
             }

@@ -29,13 +29,13 @@ pub(crate) enum InviteError {
 /// The client for the `Identify` and `Join` RPCs. These name no cluster, or one that the other replica does not know
 /// yet, so they include the cluster token instead.
 #[derive(Clone)]
-pub(crate) struct Inviter {
+pub(crate) struct JoinClient {
     pub(crate) peers: Peers,
     pub(crate) token: String,
     pub(crate) timings: Timings,
 }
 
-impl Inviter {
+impl JoinClient {
     pub(crate) async fn identify(&self, address: &str) -> Result<pb::IdentifyResponse, InviteError> {
         self.identify_within(self.timings.election_min, address).await
     }
@@ -45,7 +45,7 @@ impl Inviter {
         timeout: Duration,
         address: &str,
     ) -> Result<pb::IdentifyResponse, InviteError> {
-        let mut client = self.peers.messages(address).map_err(InviteError::Connect)?;
+        let mut client = self.peers.message_client(address).map_err(InviteError::Connect)?;
         let request = pb::IdentifyRequest { token: self.token.clone() };
         let answer = async {
             match client.identify(request.clone()).await {
@@ -63,13 +63,13 @@ impl Inviter {
 
     /// Asks an empty replica to join the cluster that `route` names. The replica has stored that durably when this
     /// returns. `initial_members` is empty if the cluster is already bootstrapped.
-    pub(crate) async fn invite(
+    pub(crate) async fn request_join(
         &self,
         route: pb::Route,
         address: &str,
-        founders: &BTreeMap<NodeId, Member>,
+        initial_members: &BTreeMap<NodeId, Member>,
     ) -> Result<(), InviteError> {
-        let mut client = self.peers.messages(address).map_err(InviteError::Connect)?;
+        let mut client = self.peers.message_client(address).map_err(InviteError::Connect)?;
         let member = |(node, member): (&NodeId, &Member)| pb::Member {
             node: *node,
             name: member.name.clone(),
@@ -78,7 +78,7 @@ impl Inviter {
         let request = pb::JoinRequest {
             token: self.token.clone(),
             route: Some(route),
-            members: founders.iter().map(member).collect(),
+            members: initial_members.iter().map(member).collect(),
         };
         match tokio::time::timeout(self.timings.election_max, client.join(request)).await {
             Ok(Ok(_)) => Ok(()),

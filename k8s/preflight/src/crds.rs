@@ -1,6 +1,6 @@
 //! Checks whether Holdfast's or Antrea's CRDs are installed, and their stored versions.
 
-use holdfast_k8s_client::{answered, or_absent};
+use holdfast_k8s_client::{or_absent, with_timeout};
 use holdfast_k8s_objects::crds::{LABEL, NAMES, STANDALONE};
 use holdfast_statemachine::adopt::Mode;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
@@ -17,22 +17,22 @@ pub async fn check(client: &Client, mode: Mode, installs_crds: bool) -> Vec<Find
     let mut findings = Vec::new();
     for name in NAMES {
         let read = async { or_absent::<CustomResourceDefinition, _>(definitions.get(name).await, &(), name) };
-        findings.push(match answered(read).await {
+        findings.push(match with_timeout(read).await {
             Ok(Err(_)) if installs_crds && mode == Mode::Standalone => {
-                Finding::fit(about(name), "the CRD is missing; the chart will install it")
+                Finding::passed(finding_subject(name), "the CRD is missing; the chart will install it")
             }
-            Ok(found) => judge(name, found.ok().as_ref(), mode),
-            Err(error) => Finding::unknown(about(name), &error.to_string()),
+            Ok(found) => check_crd(name, found.ok().as_ref(), mode),
+            Err(error) => Finding::unknown(finding_subject(name), &error.to_string()),
         });
     }
     findings
 }
 
-fn about(name: &str) -> String {
+fn finding_subject(name: &str) -> String {
     format!("definition {name}")
 }
 
-fn judge(name: &str, found: Option<&CustomResourceDefinition>, mode: Mode) -> Finding {
+fn check_crd(name: &str, found: Option<&CustomResourceDefinition>, mode: Mode) -> Finding {
     let Some(definition) = found else {
         let todo = match mode {
             Mode::Standalone => {
@@ -40,20 +40,20 @@ fn judge(name: &str, found: Option<&CustomResourceDefinition>, mode: Mode) -> Fi
             }
             Mode::Antrea => "install Antrea with the feature gate AntreaIPAM enabled",
         };
-        return Finding::unfit(about(name), "the CRD is missing", todo);
+        return Finding::failed(finding_subject(name), "the CRD is missing", todo);
     };
     let is_ours = definition.labels().get(LABEL).is_some_and(|value| value == STANDALONE);
     match mode {
         Mode::Antrea if is_ours => {
             let todo = format!("kubectl label customresourcedefinition {name} {LABEL}-, then apply Antrea's CRDs");
-            Finding::unfit(about(name), format!("is Holdfast's CRD: it has the label {LABEL}"), todo)
+            Finding::failed(finding_subject(name), format!("is Holdfast's CRD: it has the label {LABEL}"), todo)
         }
-        Mode::Antrea => Finding::fit(about(name), "is Antrea's CRD"),
-        Mode::Standalone => standalone(name, definition, is_ours),
+        Mode::Antrea => Finding::passed(finding_subject(name), "is Antrea's CRD"),
+        Mode::Standalone => check_standalone_crd(name, definition, is_ours),
     }
 }
 
-fn standalone(name: &str, definition: &CustomResourceDefinition, is_ours: bool) -> Finding {
+fn check_standalone_crd(name: &str, definition: &CustomResourceDefinition, is_ours: bool) -> Finding {
     let stored = definition.status.as_ref().and_then(|status| status.stored_versions.as_ref());
     let others: Vec<&str> = stored.into_iter().flatten().map(String::as_str).filter(|it| *it != VERSION).collect();
     if !others.is_empty() {
@@ -63,7 +63,7 @@ fn standalone(name: &str, definition: &CustomResourceDefinition, is_ours: bool) 
             "kubectl get {plural}.{VERSION}.crd.antrea.io -o json | kubectl replace -f -\n\
              kubectl patch customresourcedefinition {name} --subresource=status --type=merge -p '{status}'"
         );
-        return Finding::unfit(about(name), found, todo);
+        return Finding::failed(finding_subject(name), found, todo);
     }
     let has_webhook = definition.spec.conversion.as_ref().is_some_and(|conversion| conversion.strategy == "Webhook");
     let is_served = definition.labels().get("served-by").is_some_and(|by| by == "antrea-controller");
@@ -73,13 +73,13 @@ fn standalone(name: &str, definition: &CustomResourceDefinition, is_ours: bool) 
         let patch =
             r#"{"metadata":{"labels":{"served-by":null}},"spec":{"conversion":{"strategy":"None","webhook":null}}}"#;
         let todo = format!("kubectl patch customresourcedefinition {name} --type=merge -p '{patch}'");
-        return Finding::unfit(about(name), "uses antrea-controller as its conversion webhook", todo);
+        return Finding::failed(finding_subject(name), "uses antrea-controller as its conversion webhook", todo);
     }
     if is_ours {
-        return Finding::fit(about(name), "is Holdfast's CRD");
+        return Finding::passed(finding_subject(name), "is Holdfast's CRD");
     }
     let todo = "kubectl apply --server-side --field-manager=holdfast --force-conflicts -k deploy/crds";
-    Finding::unfit(about(name), format!("is Antrea's CRD: it lacks the label {LABEL}"), todo)
+    Finding::failed(finding_subject(name), format!("is Antrea's CRD: it lacks the label {LABEL}"), todo)
 }
 
 fn plural(name: &str) -> &str {
@@ -94,7 +94,7 @@ mod tests {
 
     fn todo(definition: &Value, mode: Mode) -> Option<String> {
         let definition = serde_json::from_value(definition.clone()).expect("is a definition");
-        judge("ippools.crd.antrea.io", Some(&definition), mode).todo
+        check_crd("ippools.crd.antrea.io", Some(&definition), mode).todo
     }
 
     #[test]

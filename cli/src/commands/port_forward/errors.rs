@@ -16,7 +16,7 @@ pub fn is_forbidden(error: &kube::Error) -> bool {
 }
 
 /// The remedy for missing RBAC permissions that every role needs.
-pub fn binding(namespace: &str) -> String {
+pub fn role_binding_remedy(namespace: &str) -> String {
     let roles = ROLES.map(|role| format!("holdfast-{role}")).join(", ");
     format!(
         "a cluster administrator can grant the permissions: kubectl create rolebinding NAME -n {namespace} \
@@ -25,18 +25,18 @@ pub fn binding(namespace: &str) -> String {
 }
 
 /// Converts an API error. A 403 gets the remedy.
-pub fn unread(what: &str, error: &kube::Error, remedy: &str) -> Failure {
+pub fn api_error(what: &str, error: &kube::Error, remedy: &str) -> Failure {
     match error {
         kube::Error::Api(status) if status.code == 403 => Failure::Refused(format!("{}; {remedy}", status.message)),
         kube::Error::Api(_) => Failure::Refused(format!("{what}: {}", cause(error))),
-        _ => unreachable(cause(error)),
+        _ => unreachable_error(cause(error)),
     }
 }
 
-pub fn silent(waited: Duration) -> Failure {
-    unreachable(format!("no response within {} s", waited.as_secs_f64()))
+pub fn timeout_error(waited: Duration) -> Failure {
+    unreachable_error(format!("no response within {} s", waited.as_secs_f64()))
 }
 
-fn unreachable(why: String) -> Failure {
+fn unreachable_error(why: String) -> Failure {
     ClientError::Unreachable { tried: vec![("the Kubernetes API".to_owned(), why)] }.into()
 }

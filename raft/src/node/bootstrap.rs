@@ -21,7 +21,7 @@ use tonic::Status;
 use super::replica::Replica;
 use crate::error::Error;
 use crate::membership::mark_superseded;
-use crate::network::{Inviter, wire};
+use crate::network::{JoinClient, wire};
 use crate::status::Phase;
 use crate::storage::data_dir::ClusterRecord;
 use crate::types::{ClusterId, Member, NodeId};
@@ -29,10 +29,10 @@ use crate::types::{ClusterId, Member, NodeId};
 #[cfg(test)]
 mod tests;
 
-/// The step after which bootstrap stops. In production that is [`Started`](Step::Started). Tests stop where a crash
+/// The step after which bootstrap stops. In production that is [`Started`](BootstrapStep::Started). Tests stop where a crash
 /// might.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Step {
+pub(crate) enum BootstrapStep {
     /// All other initial members have reported their IDs.
     Identified,
     /// The cluster record is on the first member's disk.
@@ -45,18 +45,18 @@ pub(crate) enum Step {
 
 /// Why bootstrap has not completed.
 #[derive(Debug)]
-pub(crate) enum Obstacle {
+pub(crate) enum BootstrapError {
     /// A transient failure, or a configuration that an operator has to correct. Bootstrap is retried.
-    Wait(String),
+    Retry(String),
     /// This replica is not an initial member, or the cluster already exists. The text tells the operator what to do.
-    Outside(String),
+    NeedsOperator(String),
     /// A fatal error.
     Failed(Error),
 }
 
-impl From<Error> for Obstacle {
-    fn from(error: Error) -> Obstacle {
-        Obstacle::Failed(error)
+impl From<Error> for BootstrapError {
+    fn from(error: Error) -> BootstrapError {
+        BootstrapError::Failed(error)
     }
 }
 
@@ -68,31 +68,39 @@ pub(crate) async fn run(replica: Arc<Replica>, group: Option<ClusterRecord>) {
         let is_half_formed = is_first && replica.log.is_unused() && !group.founders.is_empty();
         if !is_half_formed {
             let is_alone = replica.membership().membership().nodes().count() == 1;
-            if is_alone && let Some(what) = replica.rival_check().find_rival(true).await {
-                return replica.lifecycle.fail(&mark_superseded(&replica.config.data_dir, &replica.config.name, what));
+            if is_alone && let Some(what) = replica.duplicate_restore_check().find_conflicting_restore(true).await {
+                return replica.lifecycle.report_fatal(&mark_superseded(
+                    &replica.config.data_dir,
+                    &replica.config.name,
+                    what,
+                ));
             }
-            let _joining = replica.group.lock().await;
-            if let Err(error) = replica.begin(&group).await {
-                replica.lifecycle.fail(&error);
+            let _joining = replica.cluster_record.lock().await;
+            if let Err(error) = replica.start_as_member(&group).await {
+                replica.lifecycle.report_fatal(&error);
             }
             return;
         }
     }
     loop {
-        let outcome = if is_first { form(&replica, Step::Started).await } else { look_for_group(&replica).await };
+        let outcome = if is_first {
+            coordinate_bootstrap(&replica, BootstrapStep::Started).await
+        } else {
+            check_for_existing_cluster(&replica).await
+        };
         if replica.running().is_some() {
             // The first member continues until the cluster is started. If it was added to another cluster instead, that
             // record has no initial members, and there is nothing left to bootstrap.
-            let was_added = replica.group.lock().await.as_ref().is_some_and(|group| group.founders.is_empty());
+            let was_added = replica.cluster_record.lock().await.as_ref().is_some_and(|group| group.founders.is_empty());
             if !is_first || was_added || outcome.is_ok() {
                 return;
             }
         }
         match outcome {
             Ok(()) => {}
-            Err(Obstacle::Wait(why)) => set_phase(&replica, Phase::Forming { why }),
-            Err(Obstacle::Outside(why)) => set_phase(&replica, Phase::Outside { why }),
-            Err(Obstacle::Failed(error)) => return replica.lifecycle.fail(&error),
+            Err(BootstrapError::Retry(why)) => set_phase(&replica, Phase::Forming { why }),
+            Err(BootstrapError::NeedsOperator(why)) => set_phase(&replica, Phase::Outside { why }),
+            Err(BootstrapError::Failed(error)) => return replica.lifecycle.report_fatal(&error),
         }
         tokio::time::sleep(replica.config.timings.housekeeping).await;
     }
@@ -115,20 +123,21 @@ fn set_phase(replica: &Replica, phase: Phase) {
 }
 
 /// The first member's part in bootstrap. It may be restarted at any time before the cluster is started.
-pub(crate) async fn form(replica: &Replica, last: Step) -> Result<(), Obstacle> {
-    let (own_node, name, inviter) = (replica.node(), &replica.config.name, replica.inviter());
+pub(crate) async fn coordinate_bootstrap(replica: &Replica, last: BootstrapStep) -> Result<(), BootstrapError> {
+    let (own_node, name, join_client) = (replica.node_id(), &replica.config.name, replica.join_client());
     let mut founders = BTreeMap::new();
     for (other, address) in &replica.config.initial_members {
         let member = Member { name: other.clone(), address: address.clone() };
-        let node = if other == name { own_node } else { identify_empty(replica, &inviter, &member).await? };
+        let node =
+            if other == name { own_node } else { identify_empty_replica(replica, &join_client, &member).await? };
         if founders.insert(node, member).is_some() {
-            return Err(Obstacle::Wait(format!("two initial members have the same ID {node:016x}")));
+            return Err(BootstrapError::Retry(format!("two initial members have the same ID {node:016x}")));
         }
     }
-    if last == Step::Identified {
+    if last == BootstrapStep::Identified {
         return Ok(());
     }
-    let mut joining = replica.group.lock().await;
+    let mut joining = replica.cluster_record.lock().await;
     // A restarted bootstrap keeps the cluster ID.
     let group = match joining.as_ref() {
         Some(begun) => ClusterRecord { cluster: begun.cluster, founders },
@@ -136,22 +145,22 @@ pub(crate) async fn form(replica: &Replica, last: Step) -> Result<(), Obstacle> 
     };
     group.store(&replica.config.data_dir)?;
     *joining = Some(group.clone());
-    if last == Step::Recorded {
+    if last == BootstrapStep::Recorded {
         return Ok(());
     }
     let others = group.founders.iter().filter(|(node, _)| **node != own_node);
     for (done, (node, member)) in others.enumerate() {
-        if last == Step::Joined(done) {
+        if last == BootstrapStep::Joined(done) {
             return Ok(());
         }
         let route = pb::Route { cluster: group.cluster.0, target: *node };
-        let joined = inviter.invite(route, &member.address, &group.founders).await;
-        joined.map_err(|error| waiting_for(member, &error.to_string()))?;
+        let joined = join_client.request_join(route, &member.address, &group.founders).await;
+        joined.map_err(|error| waiting_for_member_error(member, &error.to_string()))?;
     }
-    if last < Step::Started {
+    if last < BootstrapStep::Started {
         return Ok(());
     }
-    replica.begin(&group).await?;
+    replica.start_as_member(&group).await?;
     let running = replica.running().expect("the replica has just begun to take part");
     match running.raft.initialize(group.founders).await {
         Ok(()) => tracing::info!(cluster = %group.cluster, "bootstrapped the Raft cluster"),
@@ -160,83 +169,96 @@ pub(crate) async fn form(replica: &Replica, last: Step) -> Result<(), Obstacle> 
             %error,
             "the Raft cluster was already bootstrapped"
         ),
-        Err(error) => return Err(Obstacle::Failed(Error::Raft(error.to_string()))),
+        Err(error) => return Err(BootstrapError::Failed(Error::Raft(error.to_string()))),
     }
     Ok(())
 }
 
 /// Tells the operator how to join an existing cluster. That depends on whether the responding replica knows a member
 /// with this replica's name.
-fn formed(replica: &Replica, answer: &pb::IdentifyResponse) -> Obstacle {
+fn cluster_exists_error(replica: &Replica, answer: &pb::IdentifyResponse) -> BootstrapError {
     let (cluster, name) = (ClusterId(answer.cluster), &replica.config.name);
-    let membership = wire::membership_of(&answer.membership).unwrap_or_default();
+    let membership = wire::decode_membership(&answer.membership).unwrap_or_default();
     let mut members = membership.membership().nodes();
-    Obstacle::Outside(if members.any(|(_, member)| member.name == *name) {
+    BootstrapError::NeedsOperator(if members.any(|(_, member)| member.name == *name) {
         format!(
             "Raft cluster {cluster} already exists, and this replica has none of its data; check that its volume is \
              mounted; if the data is lost, run `holdfast member replace {name}`, which needs a quorum of the others"
         )
     } else {
-        format!("Raft cluster {cluster} has no member {name}; to join, run {}", to_add(replica))
+        format!("Raft cluster {cluster} has no member {name}; to join, run {}", member_add_command(replica))
     })
 }
 
-fn to_add(replica: &Replica) -> String {
+fn member_add_command(replica: &Replica) -> String {
     format!("`holdfast member add {} --address {}`", replica.config.name, replica.config.address)
 }
 
-fn waiting_for(member: &Member, why: &str) -> Obstacle {
-    Obstacle::Wait(format!("waiting for {} at {}: {why}", member.name, member.address))
+fn waiting_for_member_error(member: &Member, why: &str) -> BootstrapError {
+    BootstrapError::Retry(format!("waiting for {} at {}: {why}", member.name, member.address))
 }
 
 /// The ID of the replica at an initial member's address. That replica must be empty.
-async fn identify_empty(replica: &Replica, inviter: &Inviter, member: &Member) -> Result<NodeId, Obstacle> {
-    let answer = inviter.identify(&member.address).await.map_err(|error| waiting_for(member, &error.to_string()))?;
+async fn identify_empty_replica(
+    replica: &Replica,
+    join_client: &JoinClient,
+    member: &Member,
+) -> Result<NodeId, BootstrapError> {
+    let answer = join_client
+        .identify(&member.address)
+        .await
+        .map_err(|error| waiting_for_member_error(member, &error.to_string()))?;
     if answer.name != member.name {
-        return Err(waiting_for(member, &format!("the replica there is named {}", answer.name)));
+        return Err(waiting_for_member_error(member, &format!("the replica there is named {}", answer.name)));
     }
     if !answer.empty {
-        return Err(formed(replica, &answer));
+        return Err(cluster_exists_error(replica, &answer));
     }
     // A new ledger is at cluster version 1. Every build that reports its supported versions has it.
-    if wire::build_of(answer.build).is_none() {
-        return Err(waiting_for(member, "the replica there does not report its supported cluster version"));
+    if wire::decode_build(answer.build).is_none() {
+        return Err(waiting_for_member_error(
+            member,
+            "the replica there does not report its supported cluster version",
+        ));
     }
     Ok(answer.node)
 }
 
 /// The other members' part in bootstrap. They wait for a `Join` request, and meanwhile check whether the cluster
 /// already exists.
-async fn look_for_group(replica: &Replica) -> Result<(), Obstacle> {
-    let (members, inviter) = (&replica.config.initial_members, replica.inviter());
+async fn check_for_existing_cluster(replica: &Replica) -> Result<(), BootstrapError> {
+    let (members, join_client) = (&replica.config.initial_members, replica.join_client());
     for (_, address) in members.iter().filter(|(name, _)| *name != replica.config.name) {
-        if let Ok(answer) = inviter.identify(address).await
+        if let Ok(answer) = join_client.identify(address).await
             && !answer.empty
         {
-            return Err(formed(replica, &answer));
+            return Err(cluster_exists_error(replica, &answer));
         }
     }
     Err(match members.first() {
         Some((first, address)) if members.iter().any(|(name, _)| *name == replica.config.name) => {
-            Obstacle::Wait(format!("waiting for {first} at {address} to bootstrap the Raft cluster"))
+            BootstrapError::Retry(format!("waiting for {first} at {address} to bootstrap the Raft cluster"))
         }
-        _ => Obstacle::Outside(format!("this replica is not in --initial-members; to join, run {}", to_add(replica))),
+        _ => BootstrapError::NeedsOperator(format!(
+            "this replica is not in --initial-members; to join, run {}",
+            member_add_command(replica)
+        )),
     })
 }
 
 /// Joins the cluster if this replica is empty.
-pub(crate) async fn join(replica: &Replica, request: &pb::JoinRequest) -> Result<(), Status> {
+pub(crate) async fn handle_join_request(replica: &Replica, request: &pb::JoinRequest) -> Result<(), Status> {
     let route = request.route.ok_or_else(|| Status::invalid_argument("route is missing"))?;
-    if route.target != replica.node() {
-        let (meant, mine) = (route.target, replica.node());
+    if route.target != replica.node_id() {
+        let (meant, mine) = (route.target, replica.node_id());
         return Err(Status::failed_precondition(format!("meant for replica {meant:016x}; this is {mine:016x}")));
     }
     if route.cluster == 0 {
         return Err(Status::invalid_argument("the cluster ID must not be 0"));
     }
-    check_founders(&replica.config.initial_members, &request.members)?;
+    check_initial_members(&replica.config.initial_members, &request.members)?;
     let cluster = ClusterId(route.cluster);
-    let mut joining = replica.group.lock().await;
+    let mut joining = replica.cluster_record.lock().await;
     if !replica.log.is_unused() {
         return match joining.as_ref() {
             Some(group) if group.cluster == cluster => Ok(()),
@@ -251,11 +273,11 @@ pub(crate) async fn join(replica: &Replica, request: &pb::JoinRequest) -> Result
     let group = ClusterRecord { cluster, founders: request.members.iter().map(member).collect() };
     let stored = group.store(&replica.config.data_dir);
     let begun = match stored {
-        Ok(()) => replica.begin(&group).await,
+        Ok(()) => replica.start_as_member(&group).await,
         failed => failed,
     };
     begun.map_err(|error| {
-        replica.lifecycle.fail(&error);
+        replica.lifecycle.report_fatal(&error);
         Status::internal(error.to_string())
     })?;
     *joining = Some(group);
@@ -263,7 +285,7 @@ pub(crate) async fn join(replica: &Replica, request: &pb::JoinRequest) -> Result
 }
 
 /// Refuses to bootstrap a cluster whose members differ from this replica's initial members.
-fn check_founders(mine: &[(String, String)], theirs: &[pb::Member]) -> Result<(), Status> {
+fn check_initial_members(mine: &[(String, String)], theirs: &[pb::Member]) -> Result<(), Status> {
     let mine: BTreeSet<_> = mine.iter().map(|(name, address)| (name.as_str(), address.as_str())).collect();
     let theirs: BTreeSet<_> = theirs.iter().map(|member| (member.name.as_str(), member.address.as_str())).collect();
     if theirs.is_empty() || theirs == mine {
