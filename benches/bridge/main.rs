@@ -3,7 +3,7 @@
 //!
 //! `cargo xtask bench bridge --runs 3`
 //!
-//! `--only takeover` and `--only mass` measure how long Egress addresses wait beside many Pods. They are in files of
+//! `--only takeover` and `--only mass` measure how long egress IPs wait beside many Pods. They are in files of
 //! their own. `--binary FILE` before the name chooses another build to measure.
 //!
 //! etcd, kube-apiserver, kube-controller-manager (which makes the Pods), three replicas and this program share the

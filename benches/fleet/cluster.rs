@@ -129,7 +129,7 @@ impl Cluster {
         }
     }
 
-    /// Cuts the power of the gateway with the most Egress IPs, this many times. Returns the median time until the last
+    /// Cuts the power of the gateway with the most egress IPs, this many times. Returns the median time until the last
     /// Pod's route led to a Node that had taken over its IP.
     pub fn lose_nodes(&mut self, times: u32) -> Result<Option<Duration>> {
         let mut took = Vec::new();

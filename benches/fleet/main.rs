@@ -31,7 +31,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The Nodes of the cluster in which the loss of a Node is compared.
 const SMALLEST: u32 = 4;
-/// The most Egress IPs that a Node hosts.
+/// The most egress IPs that a Node hosts.
 const CAPACITY: u32 = 255;
 /// One period of the controller's slowest recurring work.
 const REFERENCE_WATCH: Duration = Duration::from_mins(1);

@@ -20,7 +20,7 @@ const CREATED: &str = "2025-01-01T00:00:00Z";
 pub struct Shape {
     /// The number of Nodes, and of Egresses.
     pub nodes: u32,
-    /// The first so many Nodes may host Egress IPs.
+    /// The first so many Nodes may host egress IPs.
     pub gateways: u32,
 }
 

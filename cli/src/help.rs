@@ -8,7 +8,7 @@ use clap::Command;
 const GROUPS: [(&str, &[&str]); 7] = [
     ("Inspect and troubleshoot", &["status", "explain", "history", "watch", "node"]),
     ("Manage IP addresses", &["pool", "reservation", "grant", "release", "import"]),
-    ("Manage Egress IPs", &["egress", "drain", "undrain", "pin", "unpin", "rebalance"]),
+    ("Manage egress IPs", &["egress", "drain", "undrain", "pin", "unpin", "rebalance"]),
     ("Install", &["preflight", "crds", "certs", "init-volume", "completion", "version"]),
     ("Operate the controller", &["member", "leader", "settings", "check", "snapshot", "recover", "migrate"]),
     ("Work with manifests", &["apply", "export"]),

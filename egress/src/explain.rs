@@ -238,7 +238,7 @@ impl Explainer<'_> {
             self.placements.ranges.iter().find(|(_, it)| it.contains(&to)).map(|(pool, _)| match pool.kind {
                 PoolKind::IpPool => format!("in a range of {pool}, so it counts as a Pod IP"),
                 PoolKind::ExternalIpPool => {
-                    format!("in a range of {pool}, so it counts as an Egress IP, even if it is unused")
+                    format!("in a range of {pool}, so it counts as an egress IP, even if it is unused")
                 }
             }),
             reported(|it| &it.except).map(|it| format!("in {it}, which is in the agent's --egress-except")),

@@ -115,7 +115,7 @@ impl RequiredFeatures {
     ) {
         for (pool, feature, nodes) in self.find_old_agents(placements, agents) {
             for session in sessions.iter_mut().filter(|it| nodes.contains(&Name::from(it.node.as_str()))) {
-                let warning = format!("cannot host Egress IPs of pool {pool}: its agent is too old for {feature}");
+                let warning = format!("cannot host egress IPs of pool {pool}: its agent is too old for {feature}");
                 session.warnings.push(warning);
             }
         }

@@ -26,8 +26,8 @@ pub struct Gateway {
 impl Gateway {
     /// Creates a gateway that is idle until it is passed to a server and its replica becomes the leader.
     pub fn new(options: GatewayOptions) -> Gateway {
-        let (view, pulses, metrics, coordinating, failover_blocker) = Default::default();
-        Gateway { options, view, lag_monitor: pulses, metrics, coordinator_lock: coordinating, failover_blocker }
+        let (view, lag_monitor, metrics, coordinator_lock, failover_blocker) = Default::default();
+        Gateway { options, view, lag_monitor, metrics, coordinator_lock, failover_blocker }
     }
 
     /// Registers the caller's runtime as a reader of agent streams. While it lags, no agent is declared lost.

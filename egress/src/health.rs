@@ -57,7 +57,7 @@ impl Health {
         }
         let since =
             |peer: &String| before.as_ref().and_then(|it| it.unreachable_since.get(peer)).copied().unwrap_or(now);
-        let listed = health.unreached.iter().map(|peer| (peer.clone(), since(peer))).collect();
+        let unreachable_since = health.unreached.iter().map(|peer| (peer.clone(), since(peer))).collect();
         let has_changed = before.is_none_or(|it| it.health != health);
         self.reports.insert(
             node.clone(),
@@ -66,7 +66,7 @@ impl Health {
                 last_heartbeat: now,
                 expires: now + idle + REPORT_TIMEOUT,
                 steady_since,
-                unreachable_since: listed,
+                unreachable_since,
             },
         );
         has_changed
@@ -174,11 +174,11 @@ impl Health {
     pub fn warnings(&self, node: &str, now: Instant) -> Vec<String> {
         let Some(health) = self.latest_report(node) else { return Vec::new() };
         let unserved = health.unserved_pools.iter();
-        let unserved = unserved.map(|(pool, why)| format!("cannot host Egress IPs of pool {pool}: {why}"));
+        let unserved = unserved.map(|(pool, why)| format!("cannot host egress IPs of pool {pool}: {why}"));
         let routed = health.routed_pools.iter().filter_map(|pool| {
             let lan = self.conflicting_lan(node, pool)?;
             let verb = if lan.is_confirmed { "cannot" } else { "should not" };
-            Some(format!("{verb} host Egress IPs of pool {pool}: {}", describe_lan_conflict(lan)))
+            Some(format!("{verb} host egress IPs of pool {pool}: {}", describe_lan_conflict(lan)))
         });
         let pools = unserved.chain(routed);
         let tunnel = Some(self.unreachable_peers(node, now))

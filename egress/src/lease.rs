@@ -458,10 +458,9 @@ impl Agent {
 
     /// Call only after every lease of the Node has ended.
     pub fn end_session(&mut self, has_vanished: bool, now: Instant) {
-        let wanted =
+        let desired =
             self.desired.take().filter(|_| has_vanished).map(|it| Session { state: SessionState::Vanished, ..it });
         let (recorded, proposed) = (self.recorded.take(), self.proposed.take());
-        *self =
-            Agent { desired: wanted, recorded, proposed, last_heartbeat: self.last_heartbeat, ..Agent::new(None, now) };
+        *self = Agent { desired, recorded, proposed, last_heartbeat: self.last_heartbeat, ..Agent::new(None, now) };
     }
 }

@@ -39,7 +39,7 @@ impl Metrics {
         registry.register("gateway_sessions", "Agent sessions by state", self.sessions.clone());
         registry.register("gateway_addresses", "Egress IPs by state", self.addresses.clone());
         registry.register("gateway_renewals", "Agent leases granted or renewed by this replica", self.renewals.clone());
-        let help = "Duration of each step of an Egress IP move: release by the old Node, takeover by the new Node";
+        let help = "Duration of each step of an egress IP move: release by the old Node, takeover by the new Node";
         registry.register_with_unit("gateway_move_duration", help, Unit::Seconds, self.moves.clone());
         registry.register("gateway_bgp_peers", "BGP sessions of all agents by state", self.bgp_peers.clone());
         registry.register("gateway_traffic_faults", "Egress IPs by their worst measured fault", self.faults.clone());

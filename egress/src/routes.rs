@@ -244,12 +244,13 @@ impl Routes {
         // An old Egress Node can serve a Pod's default, because the Pod's Node sends it nothing else.
         let own_node = (!pod.by_destination.is_empty()).then_some(&pod.node);
         let egress_node = exit.map(|it| &it.node).filter(|_| pod.egress.as_ref() != Some(egress));
-        let too_old = own_node.into_iter().chain(egress_node).find(|node| self.old_agents.contains(*node)).cloned();
+        let outdated_node =
+            own_node.into_iter().chain(egress_node).find(|node| self.old_agents.contains(*node)).cloned();
         PodPath {
             egress: egress.clone(),
             source: exit.map(|it| it.address).or(*source),
-            exit: exit.filter(|_| too_old.is_none()).cloned(),
-            outdated_node: too_old,
+            exit: exit.filter(|_| outdated_node.is_none()).cloned(),
+            outdated_node,
         }
     }
 

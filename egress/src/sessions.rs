@@ -348,7 +348,7 @@ impl Sessions {
                     "{address} stays on Node {node}, because many agents became unresponsive at once: if the Node has \
                      failed, run `holdfast drain {node}`"
                 ))),
-                _ => Err(AddressState::Waiting(node.clone(), "no agent there hosts Egress IPs".to_owned())),
+                _ => Err(AddressState::Waiting(node.clone(), "no agent there hosts egress IPs".to_owned())),
             },
             Place::Static(owner) => Sessions::find_static_host(address, owner, placements, listings)
                 .map_err(|error| AddressState::Blocked(error.to_string())),

@@ -284,7 +284,7 @@ pub enum Rejection {
         why: Name,
     },
     /// The settings would leave egress IPs without a Node that have one.
-    #[error("the change would leave {} without a Node", format_fraction(*.left, *.placed, "the", "assigned Egress address"))]
+    #[error("the change would leave {} without a Node", format_fraction(*.left, *.placed, "the", "assigned egress IP"))]
     WouldUnplace {
         /// Addresses that would lose their Node and find no other.
         left: u32,
@@ -421,10 +421,11 @@ impl fmt::Display for Need {
 
 /// "3 of its 4 addresses", "all its 4 addresses", "its only address".
 fn format_fraction(some: u32, all: u32, whose: &str, what: &str) -> String {
+    let plural = if what.ends_with('s') { "es" } else { "s" };
     match (some, all) {
         (_, 1) => format!("{whose} only {what}"),
-        (some, all) if some == all => format!("all {whose} {all} {what}es"),
-        _ => format!("{some} of {whose} {all} {what}es"),
+        (some, all) if some == all => format!("all {whose} {all} {what}{plural}"),
+        _ => format!("{some} of {whose} {all} {what}{plural}"),
     }
 }
 
@@ -521,7 +522,7 @@ mod tests {
         assert_eq!(drain(4, 4), "draining Node n would leave all its 4 addresses without a Node");
         assert_eq!(drain(1, 1), "draining Node n would leave its only address without a Node");
         let unplaces = |left, placed| Rejection::WouldUnplace { left, placed }.to_string();
-        assert_eq!(unplaces(2, 5), "the change would leave 2 of the 5 assigned Egress addresses without a Node");
-        assert_eq!(unplaces(1, 1), "the change would leave the only assigned Egress address without a Node");
+        assert_eq!(unplaces(2, 5), "the change would leave 2 of the 5 assigned egress IPs without a Node");
+        assert_eq!(unplaces(1, 1), "the change would leave the only assigned egress IP without a Node");
     }
 }

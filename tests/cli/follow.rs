@@ -10,7 +10,7 @@ fn edit(file: &Path, from: &str, to: &str) {
     std::fs::write(file, text.replace(from, to)).expect("writes");
 }
 
-/// The Node of each Egress address.
+/// The Node of each egress IP.
 fn placements(dev: &Dev) -> Vec<(String, Option<String>)> {
     let json = dev.holdfast(&["egress", "list", "-o", "json"]).expect(0).json();
     let addresses = json["items"].as_array().expect("items").iter().flat_map(|item| {

@@ -8,7 +8,7 @@ use holdfast_test_support::{holdfast, run};
 fn the_command_without_arguments_prints_its_help() {
     let ran = holdfast(&[]).expect(0);
     for text in
-        ["egress IPs", "holdfast dev --example", "Exit codes:", "safe to retry", "Manage Egress IPs:\n  egress "]
+        ["egress IPs", "holdfast dev --example", "Exit codes:", "safe to retry", "Manage egress IPs:\n  egress "]
     {
         assert!(ran.out.contains(text), "{text:?} is not in {}", ran.out);
     }

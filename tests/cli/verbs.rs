@@ -80,7 +80,7 @@ fn explain_shows_counts_and_nodes() {
         ("10.20.0.10", "is held by StatefulSet shop/postgres ordinal 0"),
         ("shop/kafka", "StatefulSet shop/kafka is Granted: it holds 4 addresses (10.20.0.13-16)"),
         ("uplink", "ExternalIPPool uplink is ready"),
-        ("gateway-1", "Node gateway-1 is Ready, and hosts 2 of at most 2 Egress IPs"),
+        ("gateway-1", "Node gateway-1 is Ready, and hosts 2 of at most 2 egress IPs"),
     ] {
         let out = dev.holdfast(&["explain", what]).expect(0).out;
         assert!(out.contains(said), "{out}");

@@ -16,12 +16,12 @@ mod gateway;
 mod stored;
 mod surface;
 
-#[allow(unused_imports, reason = "that they resolve is the test")]
+#[allow(unused_imports, deprecated, reason = "that they resolve is the test")]
 mod paths_of_9f02e8c {
     include!("releases/9f02e8c/paths.rs");
 }
 
-#[allow(unused_imports, reason = "that they resolve is the test")]
+#[allow(unused_imports, deprecated, reason = "that they resolve is the test")]
 mod paths_of_727ea03 {
     include!("releases/727ea03/paths.rs");
 }

@@ -31,27 +31,20 @@ impl CertificateInfo {
         hosts.sort();
         let organizations = certificate.subject().iter_organization();
         let organizations = organizations.filter_map(|name| name.as_str().ok().map(str::to_owned)).collect();
-        let (mut authority, mut key) = (None, None);
+        let (mut authority_key_id, mut subject_key_id) = (None, None);
         for extension in certificate.extensions() {
             match extension.parsed_extension() {
                 x509_parser::prelude::ParsedExtension::AuthorityKeyIdentifier(id) => {
-                    authority = id.key_identifier.as_ref().map(|id| id.0.to_vec());
+                    authority_key_id = id.key_identifier.as_ref().map(|id| id.0.to_vec());
                 }
-                x509_parser::prelude::ParsedExtension::SubjectKeyIdentifier(id) => key = Some(id.0.to_vec()),
+                x509_parser::prelude::ParsedExtension::SubjectKeyIdentifier(id) => subject_key_id = Some(id.0.to_vec()),
                 _ => {}
             }
         }
         let validity = certificate.validity();
         let time = |at: i64| OffsetDateTime::from_unix_timestamp(at).ok();
-        let (from, until) = (time(validity.not_before.timestamp())?, time(validity.not_after.timestamp())?);
-        Some(CertificateInfo {
-            not_before: from,
-            not_after: until,
-            hosts,
-            organizations,
-            authority_key_id: authority,
-            subject_key_id: key,
-        })
+        let (not_before, not_after) = (time(validity.not_before.timestamp())?, time(validity.not_after.timestamp())?);
+        Some(CertificateInfo { not_before, not_after, hosts, organizations, authority_key_id, subject_key_id })
     }
 
     /// Whether less than a third of its lifetime is left.

@@ -35,7 +35,7 @@ Columns:
 With the Egress gateway:
   SESSION     the agent's session: active, withdrawn, restarting, vanished or none
   LEASE       the longest that the Node's lease may still last, by the leader's clock
-  TROUBLE     why the agent cannot host Egress IPs
+  TROUBLE     why the agent cannot host egress IPs
   WITNESS     whether the agent vouches for other Nodes' leases while there is no leader
   BGP         sessions of the agent's BGP speaker: established/configured
   WARNINGS    why the Node cannot serve some pools or Pods, BGP sessions that are down, and settings to correct")]

@@ -34,7 +34,7 @@ fn format_list(what: &str, items: impl Iterator<Item = String>) -> String {
 
 fn format_waiters(it: &v1::Waiters) -> String {
     let who = match it.kind.as_str() {
-        "egress" => counted(it.count, "Egress IP", "Egress IPs"),
+        "egress" => counted(it.count, "egress IP", "egress IPs"),
         kind => counted(it.count, kind, &format!("{kind}s")),
     };
     format!("{who} (for up to {:#})", SignedDuration::from_secs(it.longest_seconds.cast_signed()))

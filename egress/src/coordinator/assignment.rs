@@ -45,16 +45,16 @@ impl Coordinator {
                 shared.forget_host();
             }
             let keeps_ports = self.placements.steering.get(&it.egress).is_some_and(|it| it.keeps_ports);
-            let realised = matches!(state, AddressState::Hosted(_) | AddressState::Impaired(..));
+            let is_hosted = matches!(state, AddressState::Hosted(_) | AddressState::Impaired(..));
             let exit = state.node().map(|node| {
                 let agent = self.sessions.agents.get(node);
                 let boot = agent.and_then(|agent| Some(&agent.desired.as_ref()?.boot));
                 let has_hand_over = agent.is_some_and(|agent| agent.handed_over.contains(&it.address));
-                let block = shared.choose_block(node, boot, has_hand_over, realised);
+                let block = shared.choose_block(node, boot, has_hand_over, is_hosted);
                 Exit {
                     address: it.address,
                     node: node.clone(),
-                    is_hosted: realised,
+                    is_hosted,
                     shared_block: if keeps_ports { 0 } else { block },
                 }
             });

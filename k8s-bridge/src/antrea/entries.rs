@@ -40,7 +40,7 @@ pub fn parse_entries(status: &Value) -> (Vec<Entry>, Vec<String>) {
     (entries, bad)
 }
 
-fn build_entry(at: usize, listed: ListedAddress) -> Entry {
+fn build_entry(index: usize, listed: ListedAddress) -> Entry {
     let ListedAddress { address, owner } = listed;
     let ordinal = owner.stateful_set.map(|set| (StatefulSetId { namespace: set.namespace, name: set.name }, set.index));
     let pod = owner.pod.map(|pod| (pod.namespace, pod.name));
@@ -50,7 +50,7 @@ fn build_entry(at: usize, listed: ListedAddress) -> Entry {
         (None, None, Some(name)) => name,
         (None, None, None) => "an unnamed owner".into(),
     };
-    Entry { index: at, address, ordinal, pod, owner }
+    Entry { index, address, ordinal, pod, owner }
 }
 
 #[cfg(test)]

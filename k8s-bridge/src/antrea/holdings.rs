@@ -33,10 +33,10 @@ pub fn list_reserved_addresses(ledger: &Ledger, id: &PoolId, row: &PoolRow) -> B
             let ordinal = (id.clone(), *ordinal);
             let bound = tables.ordinals().get(&ordinal).and_then(|row| row.pod);
             let pod = bound.map(|it| (Key::pod(&it.pod.namespace, &it.pod.name), it.pod.uid));
-            let used = ledger.pod_using(address).is_some();
+            let is_used = ledger.pod_using(address).is_some();
             all.insert(
                 address,
-                ReservedAddress { ordinal, pod, is_superseded: *former, is_used: used, since: grant.stamp.revision },
+                ReservedAddress { ordinal, pod, is_superseded: *former, is_used, since: grant.stamp.revision },
             );
         }
     }

@@ -21,8 +21,8 @@ pub struct Event {
 
 impl Event {
     /// Creates a first occurrence.
-    pub fn new(about: Key, uid: Name, reason: EventReason, note: String) -> Event {
-        Event { regarding: about, uid, reason, note, priority: reason.priority(), due: None }
+    pub fn new(regarding: Key, uid: Name, reason: EventReason, note: String) -> Event {
+        Event { regarding, uid, reason, note, priority: reason.priority(), due: None }
     }
 
     /// Marks the Event as a repetition of one that this or a previous leader emitted. `due` is its scheduled time, if

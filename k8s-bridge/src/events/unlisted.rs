@@ -97,7 +97,7 @@ mod tests {
     fn a_grant_after_the_last_comparison_is_not_known_yet() {
         let (unlisted, pool) = (Unlisted::default(), Name::from("p"));
         let set = |name: &str| StatefulSetId { namespace: "db".into(), name: name.into() };
-        let lacks = |lasts| MissingReason { why: "no room".to_owned(), is_persistent: lasts };
+        let lacks = |is_persistent| MissingReason { why: "no room".to_owned(), is_persistent };
         let change = |name: &str, before: Option<&str>, now: Option<&str>| Change {
             id: set(name),
             before: before.map(str::to_owned),

@@ -199,9 +199,9 @@ async fn wait_for_rate_limit(rate_limit: &RateLimit) {
 
 /// A hash of an Event's content. Another build may compute a different one, and then emits the Event once more.
 fn hash_content(event: &Event) -> u64 {
-    let Event { regarding: about, uid, reason, note, due, .. } = event;
+    let Event { regarding, uid, reason, note, due, .. } = event;
     let mut hasher = DefaultHasher::new();
-    (about, uid, reason, note, due.map(Timestamp::as_second)).hash(&mut hasher);
+    (regarding, uid, reason, note, due.map(Timestamp::as_second)).hash(&mut hasher);
     hasher.finish()
 }
 

@@ -22,7 +22,7 @@ impl SpecRefusal {
     pub fn new(previous: Option<&SpecRefusal>, mut why: String, after: Option<Duration>, now: Instant) -> SpecRefusal {
         why.truncate(why.floor_char_boundary(WHY_MAX));
         let failures = previous.map_or(0, |previous| previous.failures.saturating_add(1));
-        let again = now + pause(failures).max(after.unwrap_or_default()).min(PAUSE_MAX);
-        SpecRefusal { why, retry_at: again, failures }
+        let retry_at = now + pause(failures).max(after.unwrap_or_default()).min(PAUSE_MAX);
+        SpecRefusal { why, retry_at, failures }
     }
 }

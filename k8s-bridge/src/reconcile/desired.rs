@@ -35,10 +35,10 @@ impl Desired {
         key: Key,
         live: Option<Arc<Live>>,
         actions: impl IntoIterator<Item = Action>,
-        unread: Vec<FieldProblem>,
+        invalid_annotations: Vec<FieldProblem>,
     ) -> Option<Desired> {
-        let mut further: VecDeque<Action> = actions.into_iter().collect();
-        Some(Desired { key, live, action: further.pop_front()?, remaining: further, invalid_annotations: unread })
+        let mut remaining: VecDeque<Action> = actions.into_iter().collect();
+        Some(Desired { key, live, action: remaining.pop_front()?, remaining, invalid_annotations })
     }
 
     /// Moves to the next action. Returns whether there is one.

@@ -26,7 +26,7 @@ pub struct Holder {
     pub cluster: String,
     /// The replica that renews the Lease, and its Namespace.
     pub replica: String,
-    /// Since when the Raft cluster has held it, as the Raft cluster says.
+    /// The Lease's `acquireTime`.
     pub since: String,
 }
 

@@ -100,7 +100,7 @@ impl Plan<'_> {
         let mut listed = self.orders.nodes.get(node).into_iter().flatten();
         let taken = listed.find(|address| self.network.agent_addresses().any(|it| it.network.addr() == **address));
         let warning =
-            taken.map(|it| format!("the kubelet reports Egress IP {it} as a Node address: start it with --node-ip"));
+            taken.map(|it| format!("the kubelet reports egress IP {it} as a Node address: start it with --node-ip"));
         let bridged = self.local_pods().filter(|(address, pod)| pod.is_selected() && self.is_bridged(*address));
         let is_routed = |pool: &&Pool| pool.addresses.iter().any(|it| self.route_link(*it, pool, settings).is_some());
         let routed_pools: Vec<_> = self.orders.named_pools.iter().filter(is_routed).map(|it| it.name.clone()).collect();

@@ -265,7 +265,7 @@ impl DataPlane {
                 .for_each(|all| all.retain(|it| !it.address.parse().is_ok_and(|it| ended.contains(&it))));
             self.failpoints.stop_if_set("released");
             self.reporter.send_status(&self.claims, &self.network, hand_overs);
-            info!(addresses = ?ended, "released Egress IPs");
+            info!(addresses = ?ended, "released egress IPs");
         }
         Ok(())
     }

@@ -132,7 +132,7 @@ impl State {
         registry.register("egress_connections", "New connections by the step of their path", self.connections.clone());
         let help = "Packets that left the cluster before the agent knew their Pod's IP";
         registry.register("egress_unknown_pod_packets", help, ConstCounter::new(readings.unknown));
-        registry.register("lease_lapses", "Leases that expired while this Node hosted Egress IPs", self.lapses.clone());
+        registry.register("lease_lapses", "Leases that expired while this Node hosted egress IPs", self.lapses.clone());
         let help = "Duration of each step of a data plane update";
         registry.register_with_unit("egress_step_duration", help, Unit::Seconds, self.steps.clone());
         let [packets, bytes, dropped]: [Family<Vec<(&str, String)>, Counter>; 3] = Default::default();
@@ -144,8 +144,8 @@ impl State {
         for (reason, count) in &readings.dropped {
             dropped.get_or_create(&vec![("reason", (*reason).to_owned())]).inc_by(*count);
         }
-        registry.register("egress_packets", "Packets sent from an Egress IP", packets);
-        registry.register_with_unit("egress", "Bytes sent from an Egress IP", Unit::Bytes, bytes);
+        registry.register("egress_packets", "Packets sent from an egress IP", packets);
+        registry.register_with_unit("egress", "Bytes sent from an egress IP", Unit::Bytes, bytes);
         registry.register(
             "egress_dropped_packets",
             "Packets dropped so that they do not leave with the wrong source IP",

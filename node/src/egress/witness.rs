@@ -1,6 +1,6 @@
 //! Lease renewal without a leader. The agent requests vouches from the witnesses, and may be a witness itself.
 //!
-//! `statemachine/spec/22-sessions.md` has the argument. The timing of a vouch affects only availability. Safety
+//! `egress/FENCING.md` has the argument. The timing of a vouch affects only availability. Safety
 //! requires that a witness counts every vouch, and never returns to an earlier witness set.
 
 use std::collections::{BTreeSet, HashMap};

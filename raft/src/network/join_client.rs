@@ -13,7 +13,7 @@ use crate::types::{Member, NodeId};
 
 /// Why a replica was not identified or invited.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum InviteError {
+pub(crate) enum JoinCallError {
     #[error("{}", .0.message())]
     Connect(#[source] Status),
     #[error("{address}: {}", source.message())]
@@ -36,7 +36,7 @@ pub(crate) struct JoinClient {
 }
 
 impl JoinClient {
-    pub(crate) async fn identify(&self, address: &str) -> Result<pb::IdentifyResponse, InviteError> {
+    pub(crate) async fn identify(&self, address: &str) -> Result<pb::IdentifyResponse, JoinCallError> {
         self.identify_within(self.timings.election_min, address).await
     }
 
@@ -44,8 +44,8 @@ impl JoinClient {
         &self,
         timeout: Duration,
         address: &str,
-    ) -> Result<pb::IdentifyResponse, InviteError> {
-        let mut client = self.peers.message_client(address).map_err(InviteError::Connect)?;
+    ) -> Result<pb::IdentifyResponse, JoinCallError> {
+        let mut client = self.peers.message_client(address).map_err(JoinCallError::Connect)?;
         let request = pb::IdentifyRequest { token: self.token.clone() };
         let answer = async {
             match client.identify(request.clone()).await {
@@ -56,8 +56,8 @@ impl JoinClient {
         };
         match tokio::time::timeout(timeout, answer).await {
             Ok(Ok(answer)) => Ok(answer.into_inner()),
-            Ok(Err(source)) => Err(InviteError::Identify { address: address.to_owned(), source }),
-            Err(_) => Err(InviteError::Unreachable { address: address.to_owned() }),
+            Ok(Err(source)) => Err(JoinCallError::Identify { address: address.to_owned(), source }),
+            Err(_) => Err(JoinCallError::Unreachable { address: address.to_owned() }),
         }
     }
 
@@ -68,8 +68,8 @@ impl JoinClient {
         route: pb::Route,
         address: &str,
         initial_members: &BTreeMap<NodeId, Member>,
-    ) -> Result<(), InviteError> {
-        let mut client = self.peers.message_client(address).map_err(InviteError::Connect)?;
+    ) -> Result<(), JoinCallError> {
+        let mut client = self.peers.message_client(address).map_err(JoinCallError::Connect)?;
         let member = |(node, member): (&NodeId, &Member)| pb::Member {
             node: *node,
             name: member.name.clone(),
@@ -82,8 +82,8 @@ impl JoinClient {
         };
         match tokio::time::timeout(self.timings.election_max, client.join(request)).await {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(status)) => Err(InviteError::Join(status)),
-            Err(_) => Err(InviteError::JoinTimedOut),
+            Ok(Err(status)) => Err(JoinCallError::Join(status)),
+            Err(_) => Err(JoinCallError::JoinTimedOut),
         }
     }
 }

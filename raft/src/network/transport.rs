@@ -71,10 +71,9 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = PeerNetwork;
 
     async fn new_client(&mut self, target: NodeId, member: &Member) -> PeerNetwork {
-        let answers = Arc::new(AtomicBool::new(true));
+        let is_reachable = Arc::new(AtomicBool::new(true));
         let round_trip = self.telemetry.metrics.round_trip_histogram(&member.name);
-        let peer =
-            Peer { network: self.clone(), address: member.address.clone(), target, is_reachable: answers, round_trip };
+        let peer = Peer { network: self.clone(), address: member.address.clone(), target, is_reachable, round_trip };
         PeerNetwork { peer, in_flight: None, accepted: None, delayed: None }
     }
 }

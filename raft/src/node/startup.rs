@@ -316,7 +316,7 @@ impl Startup<'_> {
         comparison: &Arc<DivergenceDetector>,
     ) -> Housekeeping {
         let replica = self.replica;
-        let rules = VersionUpgrader {
+        let version_upgrader = VersionUpgrader {
             store: replica.store.clone(),
             members: self.members.clone(),
             proposer: proposer.clone(),
@@ -334,7 +334,7 @@ impl Startup<'_> {
             poller: self.build_poller(),
             builds: replica.builds.clone(),
             comparison: comparison.clone(),
-            version_upgrader: rules,
+            version_upgrader,
             changer: changer.clone(),
             timings: replica.config.timings.clone(),
         }

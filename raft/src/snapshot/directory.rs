@@ -155,10 +155,10 @@ fn set_aside(path: &Path, why: &dyn std::fmt::Display) -> Result<(), Error> {
 /// Converts a snapshot's metadata to openraft's type. Snapshot IDs sort by last index.
 pub(crate) fn to_raft_meta(info: &SnapshotInfo) -> Result<SnapshotMeta, Error> {
     let position = Position::decode(info.meta.position.as_deref())?;
-    let last = position.applied;
-    let (term, index) = last.map_or((0, 0), |id| (id.leader_id.term, id.index));
+    let last_log_id = position.applied;
+    let (term, index) = last_log_id.map_or((0, 0), |id| (id.leader_id.term, id.index));
     Ok(SnapshotMeta {
-        last_log_id: last,
+        last_log_id,
         last_membership: position.membership,
         snapshot_id: format!("{index:020}-{term:010}"),
     })

@@ -145,7 +145,10 @@ impl Flags {
             Some(advertise) => parse_option("advertise", advertise, HostPort::dialable)?,
             None if listen.is_dialable() => listen.clone(),
             None => {
-                return Err(missing_option("advertise", &format!("other replicas cannot connect to --listen {listen}")));
+                return Err(missing_option(
+                    "advertise",
+                    &format!("other replicas cannot connect to --listen {listen}"),
+                ));
             }
         };
         if let Some(capacity) = self.default_capacity
@@ -371,7 +374,7 @@ impl Flags {
                 return Err(invalid_option(
                     "egress-gateway",
                     setting,
-                    "off, because Antrea's agents host Egress IPs in antrea mode",
+                    "off, because Antrea's agents host egress IPs in antrea mode",
                 ));
             }
             None => return Err(invalid_option("egress-gateway", setting, "only with --kubernetes")),

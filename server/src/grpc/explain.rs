@@ -292,15 +292,15 @@ fn explain_node(ledger: &Ledger, name: &Name) -> Option<v1::Explanation> {
     let shown = views::encode_node(ledger, name, ledger.tables().nodes().get(name)?);
     let addresses = views::encode_held_addresses(ledger, ledger.egress_ips_on(name));
     let takes = match (shown.drained, ledger.tables().life(name)?) {
-        (true, _) => "; it gets no Egress IPs while it is drained",
-        (_, Life::NotReady) => "; it gets no Egress IPs while it is not ready",
-        (_, Life::Away | Life::NoAgent) => "; it gets no Egress IPs while its agent has no active session",
+        (true, _) => "; it gets no egress IPs while it is drained",
+        (_, Life::NotReady) => "; it gets no egress IPs while it is not ready",
+        (_, Life::Away | Life::NoAgent) => "; it gets no egress IPs while its agent has no active session",
         _ if shown.carried >= shown.capacity => "; it is at capacity",
         _ => "",
     };
     let carries = if ledger.liveness() == Liveness::Kubelet { "hosts" } else { "is assigned" };
     let mut text =
-        format!("is {}, and {carries} {} of at most {} Egress IPs{takes}", shown.state, shown.carried, shown.capacity);
+        format!("is {}, and {carries} {} of at most {} egress IPs{takes}", shown.state, shown.carried, shown.capacity);
     if shown.agent {
         let attachments = ledger.tables().attachments_on(name).count() as u64;
         text = format!("{text}; it has an agent and {}", counted(attachments, "attachment", "attachments"));

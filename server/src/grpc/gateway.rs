@@ -51,7 +51,7 @@ impl GatewayService {
         gateway: Option<Arc<Gateway>>,
     ) -> (GatewayService, impl Future<Output = ()>) {
         let served = gateway.clone().ok_or(match mode {
-            Some(Mode::Antrea) => "the controller runs in antrea mode, where Antrea's agents host Egress IPs",
+            Some(Mode::Antrea) => "the controller runs in antrea mode, where Antrea's agents host egress IPs",
             _ => "a replica runs without --egress-gateway",
         });
         let (sender, leading) = watch::channel(None);

@@ -33,9 +33,9 @@ impl Feed {
         store: Arc<Store>,
         revision: watch::Receiver<Revision>,
         stopping: watch::Receiver<bool>,
-        of: Vec<Subject>,
+        subjects: Vec<Subject>,
     ) -> Feed {
-        Feed { store, revision, stopping, subjects: of }
+        Feed { store, revision, stopping, subjects }
     }
 
     /// Starts the watch after a revision. The first message is sent at once, so that the client learns its position.

@@ -85,7 +85,7 @@ impl Ledger {
 
     /// R17.9, R17.10
     fn check_allowed_in_antrea_mode(&self, action: &Action) -> Result<(), Rejection> {
-        let placed = "antrea-agent assigns Egress IPs to Nodes itself, by consistent hashing";
+        let placed = "antrea-agent assigns egress IPs to Nodes itself, by consistent hashing";
         let (what, why) = match action {
             Action::Drain(_) => ("Drain", placed),
             Action::Pin(_) => ("Pin", placed),
@@ -102,7 +102,7 @@ impl Ledger {
             }
             Action::Decline(_) => ("holdfast-announce", "antrea-agent allocates Pod IPs"),
             Action::PutSessions(_) | Action::PutWitnesses(_) | Action::PutExclusions(_) => {
-                ("the Egress gateway", "antrea-agent hosts the Egress IPs")
+                ("the Egress gateway", "antrea-agent hosts the egress IPs")
             }
             _ => return Ok(()),
         };

@@ -87,7 +87,7 @@ impl Ledger {
                 let former = self
                     .holders()
                     .reservation_holdings(id)
-                    .and_then(|held| held.former(Family::of(address)).get(ordinal));
+                    .and_then(|held| held.superseded(Family::of(address)).get(ordinal));
                 former.is_some_and(|former| former.contains(&address))
             }
             Holder::Named { .. } | Holder::Pod { .. } => {
@@ -123,7 +123,7 @@ impl Ledger {
         let held = self.tables().grants().get(&address).map(|grant| grant.holder)
             == Some(Holder::Egress { name: row.egress.clone() });
         let what = format!("{address} of Egress {} on Node {}", row.egress, row.node);
-        (!agrees || !held).then_some(Violation { invariant: "an Egress address is on at most one Node", what })
+        (!agrees || !held).then_some(Violation { invariant: "an egress IP is on at most one Node", what })
     }
 
     /// An ordinal of a previous StatefulSet (R6.16) is not wanted, and if it has no Pod, its retention ends.
@@ -206,7 +206,7 @@ impl Ledger {
             let capacity = self.tables().nodes().get(node).map(|row| row.capacity.unwrap_or(default));
             if capacity.is_none_or(|capacity| load > capacity) {
                 let what = format!("Node {node} hosts {load} of {capacity:?}");
-                found.push(Violation { invariant: "no Node exceeds its Egress IP capacity", what });
+                found.push(Violation { invariant: "no Node exceeds its egress IP capacity", what });
             }
         }
     }
@@ -269,7 +269,7 @@ impl Ledger {
         }
         let (unassigned, from_rows) = (ours.scheduler.unassigned(), theirs.scheduler.unassigned());
         if unassigned != from_rows {
-            differs(format!("unassigned Egress IPs: {unassigned:?}, from rows {from_rows:?}"));
+            differs(format!("unassigned egress IPs: {unassigned:?}, from rows {from_rows:?}"));
         }
         for what in self.list_stale_conditions() {
             differs(format!("wake-up condition of {what}"));

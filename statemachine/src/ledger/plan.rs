@@ -144,7 +144,7 @@ impl Ledger {
             let existing = if fixed.is_empty() { self.find_existing_block(holdings, family, &pools) } else { None };
             let current = Cow::Borrowed(holdings.current(family));
             let mut part = FamilyPlan { spec, family, pools, fixed, current, existing_block: existing };
-            for (ordinal, addresses) in holdings.former(family) {
+            for (ordinal, addresses) in holdings.superseded(family) {
                 let existing = part.current.get(*ordinal);
                 if existing.is_some_and(|address| self.is_valid_for_ordinal(&part, *ordinal, address)) {
                     continue;
@@ -195,7 +195,7 @@ impl Ledger {
 
     /// The reservation's addresses of a family, if they are one block (R4.9) of one of these pools.
     fn find_existing_block(&self, holdings: &Holdings, family: Family, pools: &[PoolId]) -> Option<(PoolId, Block)> {
-        let block = holdings.single_block(family).filter(|_| holdings.former(family).is_empty())?;
+        let block = holdings.single_block(family).filter(|_| holdings.superseded(family).is_empty())?;
         let pool = &self.tables().grants().get(&block.first)?.pool;
         let range = self.spaces().free_space(pool)?.range_of(block.first)?;
         (range.contains(block.last) && pools.contains(pool)).then(|| (pool.clone(), block))

@@ -117,7 +117,7 @@ impl Ledger {
         let BoundPod { pod, pools, .. } = row.pod.as_ref()?;
         let holdings = self.holders().reservation_holdings(id)?;
         let current = holdings.current(family).get(ordinal);
-        let former = holdings.former(family).get(&ordinal);
+        let former = holdings.superseded(family).get(&ordinal);
         let reported = self.reported_addresses(&at, &pod.uid);
         if let Some(address) = current.iter().chain(former.into_iter().flatten()).find(|it| reported.contains(it)) {
             return Some(*address);

@@ -214,7 +214,7 @@ impl Ledger {
         let Some(holdings) = self.holders().reservation_holdings(id).filter(|_| !rolls_out) else { return };
         let mut groups: BTreeMap<(Family, PoolId), (bool, BTreeSet<IpAddr>)> = BTreeMap::new();
         for family in Family::ALL {
-            for (ordinal, addresses) in holdings.former(family) {
+            for (ordinal, addresses) in holdings.superseded(family) {
                 let used = self.address_used_by_pod(id, *ordinal, family);
                 for address in addresses {
                     let Some(grant) = self.tables().grants().get(address) else { continue };

@@ -254,7 +254,7 @@ fn capacity(rows: &Rows) -> Held {
     Ok(())
 }
 
-/// 4. An Egress address is on at most one Node, since it is the key of the placement. It is held by its Egress.
+/// 4. An egress IP is on at most one Node, since it is the key of the placement. It is held by its Egress.
 fn placements_are_of_granted_addresses(rows: &Rows) -> Held {
     for (key, row) in rows {
         let (Key::Placement(address), Row::Placement(row)) = (key, row) else { continue };

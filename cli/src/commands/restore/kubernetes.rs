@@ -84,19 +84,19 @@ impl Target {
         let name = self.kubernetes.as_ref().expect("clap requires it without --data-dir");
         let replicas = Replicas::read(self.kubeconfig.retrying_client().await?, name).await?;
         let names = replicas.pod_names();
-        let Plan { first_member: founder, mut args, input } = plan;
-        let founder = founder.unwrap_or_else(|| {
+        let Plan { first_member, mut args, input } = plan;
+        let first_member = first_member.unwrap_or_else(|| {
             args.push(format!("--name={}", names[0]));
             names[0].clone()
         });
-        if !names.contains(&founder) {
-            return Err(Failure::Usage(format!("survivor: {founder} is not one of {}", names.join(", "))));
+        if !names.contains(&first_member) {
+            return Err(Failure::Usage(format!("survivor: {first_member} is not one of {}", names.join(", "))));
         }
-        if let Some(founder) = replicas.set.annotations().get(FIRST_MEMBER_ANNOTATION).filter(|_| !self.force) {
+        if let Some(first_member) = replicas.set.annotations().get(FIRST_MEMBER_ANNOTATION).filter(|_| !self.force) {
             eprint_line(format_args!(
-                "resuming an interrupted restore: {founder} keeps the data that it was given then"
+                "resuming an interrupted restore: {first_member} keeps the data that it was given then"
             ));
-            return replicas.add_other_members(founder, &replicas.client_for(founder).await?).await;
+            return replicas.add_other_members(first_member, &replicas.client_for(first_member).await?).await;
         }
         if !self.force && replicas.set.status.as_ref().is_some_and(|status| status.ready_replicas > Some(0)) {
             return Err(Failure::Refused(format!(
@@ -106,25 +106,29 @@ impl Target {
             )));
         }
         replicas.check_claims().await?;
-        let client = replicas.client_for(&founder).await?;
-        args.push(format!("--address={}", replicas.address(&founder)));
+        let client = replicas.client_for(&first_member).await?;
+        args.push(format!("--address={}", replicas.address(&first_member)));
 
         let found = async {
             replicas.stop().await?;
-            replicas.run_restore_pod(&founder, args, input).await
+            replicas.run_restore_pod(&first_member, args, input).await
         };
         let start = format!("kubectl -n {} scale statefulset/{} --replicas={}", name.namespace, name.name, names.len());
         found.await.map_err(|why| {
-            Failure::Replica(format!("{why}\n{STOPPED_HINT}. To abort, if {founder} was never restored: `{start}`"))
+            Failure::Replica(format!(
+                "{why}\n{STOPPED_HINT}. To abort, if {first_member} was never restored: `{start}`"
+            ))
         })?;
         let empty_others = async {
-            for other in names.iter().filter(|name| **name != founder) {
+            for other in names.iter().filter(|name| **name != first_member) {
                 replicas.run_restore_pod(other, vec!["snapshot".into(), "set-aside".into()], None).await?;
             }
-            replicas.scale(replicas.size, json!({REPLICAS_ANNOTATION: null, FIRST_MEMBER_ANNOTATION: founder})).await
+            replicas
+                .scale(replicas.size, json!({REPLICAS_ANNOTATION: null, FIRST_MEMBER_ANNOTATION: first_member}))
+                .await
         };
         empty_others.await.map_err(|why| Failure::Replica(format!("{why}\n{STOPPED_HINT}")))?;
-        replicas.add_other_members(&founder, &client).await
+        replicas.add_other_members(&first_member, &client).await
     }
 }
 

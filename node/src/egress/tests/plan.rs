@@ -8,10 +8,10 @@ use crate::netlink::network::{Address, Route};
 fn the_verdict_on_a_pod_follows_from_its_egress() {
     for (why, egress, verdict) in [
         ("no Egress selects it", None, Verdict::Bypass),
-        ("its Egress IP has no Node", Some(("", "")), Verdict::Drop),
-        ("another Node hosts its Egress IP", Some(("10.88.200.2", "there")), Verdict::Tunnel),
-        ("this Node hosts its Egress IP", Some(("10.88.200.1", "here")), Verdict::Snat(ip("10.88.200.1"))),
-        ("this Node is to host its Egress IP, and does not yet", Some(("10.88.200.3", "here")), Verdict::Drop),
+        ("its egress IP has no Node", Some(("", "")), Verdict::Drop),
+        ("another Node hosts its egress IP", Some(("10.88.200.2", "there")), Verdict::Tunnel),
+        ("this Node hosts its egress IP", Some(("10.88.200.1", "here")), Verdict::Snat(ip("10.88.200.1"))),
+        ("this Node is to host its egress IP, and does not yet", Some(("10.88.200.3", "here")), Verdict::Drop),
     ] {
         for (on, is_local) in [("here", true), ("there", false)] {
             let mut node = Node::routed();
@@ -76,7 +76,7 @@ fn traffic_within_the_cluster_bypasses_the_gateway() {
         ("a Service", "10.96.0.10", true, true),
         ("a Node", "10.88.2.1", true, true),
         ("a Node by IPv6", "fd88::2:1", true, true),
-        ("an Egress IP", "10.88.200.9", true, true),
+        ("an egress IP", "10.88.200.9", true, true),
         ("an exception", "192.0.2.7", true, true),
         ("link-local", "169.254.1.1", true, true),
         ("multicast", "ff02::1", true, true),
@@ -107,7 +107,7 @@ fn egress_ips_need_a_lease_and_no_other_address_does() {
         ("a free address of a pool", "10.88.200.9", true),
         ("the same by IPv6", "fd88::e:9", true),
         ("a hosted address whose pool is gone", "198.51.100.1", true),
-        ("a static Egress IP", "198.51.100.2", false),
+        ("a static egress IP", "198.51.100.2", false),
         ("an address that is still on the link", "198.51.100.3", true),
         ("a Node's address in a pool", "10.88.2.1", false),
         ("its neighbour in that pool", "10.88.2.2", true),

@@ -86,7 +86,7 @@ async fn everything_is_found_by_its_name() {
         ("out", "Egress", "is on Node a since revision"),
         ("waits", "Egress", "Egress waits has been waiting since revision"),
         ("waits", "Egress", "there is no ExternalIPPool nowhere"),
-        ("a", "Node", "Node a is Ready, and hosts 1 of at most 1 Egress IPs; it is at capacity"),
+        ("a", "Node", "Node a is Ready, and hosts 1 of at most 1 egress IPs; it is at capacity"),
         ("vm", "Owner", "holds 10.0.0.15"),
     ] {
         let found = explain(&served, what).await;

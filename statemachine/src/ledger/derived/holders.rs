@@ -139,12 +139,12 @@ impl Holders {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(in crate::ledger) struct Holdings {
     current: [Runs; 2],
-    former: [BTreeMap<u32, BTreeSet<IpAddr>>; 2],
+    superseded: [BTreeMap<u32, BTreeSet<IpAddr>>; 2],
 }
 
 impl Holdings {
     fn is_empty(&self) -> bool {
-        self.current.iter().all(|runs| runs.len() == 0) && self.former.iter().all(BTreeMap::is_empty)
+        self.current.iter().all(|runs| runs.len() == 0) && self.superseded.iter().all(BTreeMap::is_empty)
     }
 
     pub(in crate::ledger) fn current(&self, family: Family) -> &Runs {
@@ -156,8 +156,8 @@ impl Holdings {
     }
 
     /// The superseded addresses of each ordinal.
-    pub(in crate::ledger) fn former(&self, family: Family) -> &BTreeMap<u32, BTreeSet<IpAddr>> {
-        &self.former[family as usize]
+    pub(in crate::ledger) fn superseded(&self, family: Family) -> &BTreeMap<u32, BTreeSet<IpAddr>> {
+        &self.superseded[family as usize]
     }
 
     /// The block of all current addresses of a family, if they are one.
@@ -168,7 +168,7 @@ impl Holdings {
     /// The addresses of one ordinal, ascending.
     pub(in crate::ledger) fn ordinal_addresses(&self, ordinal: u32) -> BTreeSet<IpAddr> {
         let current = self.current.iter().filter_map(|family| family.get(ordinal));
-        let former = self.former.iter().filter_map(|family| family.get(&ordinal)).flatten().copied();
+        let former = self.superseded.iter().filter_map(|family| family.get(&ordinal)).flatten().copied();
         current.chain(former).collect()
     }
 
@@ -178,14 +178,14 @@ impl Holdings {
         let current =
             self.current.iter().flat_map(|family| family.iter_from(first).take(most).map(|(ordinal, _)| ordinal));
         let former =
-            self.former.iter().flat_map(|family| family.range(first..).take(most).map(|(ordinal, _)| *ordinal));
+            self.superseded.iter().flat_map(|family| family.range(first..).take(most).map(|(ordinal, _)| *ordinal));
         current.chain(former).collect::<BTreeSet<u32>>().into_iter().take(most).collect()
     }
 
     fn insert(&mut self, ordinal: u32, former: bool, address: IpAddr) {
         let family = Family::of(address) as usize;
         if former {
-            self.former[family].entry(ordinal).or_default().insert(address);
+            self.superseded[family].entry(ordinal).or_default().insert(address);
             return;
         }
         // While a command runs, an ordinal may have two current addresses for a moment. The later one counts.
@@ -195,7 +195,7 @@ impl Holdings {
     fn remove(&mut self, ordinal: u32, former: bool, address: IpAddr) {
         let family = Family::of(address) as usize;
         if former {
-            remove_from(&mut self.former[family], &ordinal, &address);
+            remove_from(&mut self.superseded[family], &ordinal, &address);
         } else if self.current[family].get(ordinal) == Some(address) {
             self.current[family].remove(ordinal);
         }

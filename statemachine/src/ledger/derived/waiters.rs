@@ -41,12 +41,11 @@ impl Condition {
             Condition::Never => false,
             Condition::Share { pool, namespace, count } => shares.remaining_quota(pool, namespace) >= *count,
             Condition::Room { pools, count, in_one_run, namespace } => {
-                let room =
-                    |pool: &PoolId| {
-                        spaces
-                            .free_space(pool)
-                            .map_or(0, |space| if *in_one_run { space.largest_free_run() } else { space.free() })
-                    };
+                let room = |pool: &PoolId| {
+                    spaces
+                        .free_space(pool)
+                        .map_or(0, |space| if *in_one_run { space.largest_free_run() } else { space.free() })
+                };
                 let is_open =
                     |pool| namespace.as_ref().is_none_or(|namespace| shares.remaining_quota(pool, namespace) >= *count);
                 pools.iter().any(|pool| room(pool) >= *count && is_open(pool))

@@ -1,4 +1,4 @@
-//! Egress addresses: `spec/10-egress.md`.
+//! Egress IPs: `spec/10-egress.md`.
 
 use std::net::IpAddr;
 

@@ -12,7 +12,7 @@ use holdfast_statemachine::{Cause, Event, Name, PoolId, PoolKind};
 use super::Model;
 
 impl Model {
-    /// All granted Egress addresses in order (R11.5), with their Egress and pool.
+    /// All granted egress IPs in order (R11.5), with their Egress and pool.
     pub(super) fn in_order(&self) -> Vec<(IpAddr, Name, PoolId)> {
         let mut all = Vec::new();
         for (name, row) in &self.egresses {

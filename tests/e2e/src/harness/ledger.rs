@@ -66,13 +66,13 @@ pub struct Rows {
     pub ordinals: BTreeMap<(String, String, u32), OrdinalRow>,
     /// Egresses.
     pub egresses: BTreeMap<String, EgressRow>,
-    /// The Node of each Egress address.
+    /// The Node of each egress IP.
     pub placements: BTreeMap<IpAddr, PlacementRow>,
     /// Nodes.
     pub nodes: BTreeMap<String, NodeRow>,
     /// The adoption on the first start.
     pub adoption: Option<AdoptionRow>,
-    /// How many Egress addresses a Node may host if its annotation does not say.
+    /// How many egress IPs a Node may host if its annotation does not say.
     pub default_capacity: u32,
 }
 

@@ -37,7 +37,7 @@ struct Flow {
 impl Flows {
     pub const PAUSE: Duration = Duration::from_millis(20);
 
-    /// Starts flows of both families that must never leave under another source than an Egress address.
+    /// Starts flows of both families that must never leave under another source than an egress IP.
     pub fn to_partner(pods: &[Host]) -> Flows {
         Flows::start(&Route::to_partner(pods), Flows::PAUSE)
     }

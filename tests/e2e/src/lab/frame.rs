@@ -11,7 +11,7 @@ const OBSERVER: [u8; 6] = mac(9);
 const ROUTER: [u8; 6] = mac(0);
 const NEIGHBOUR: [u8; 6] = mac(5);
 
-/// A frame in which a Node uses an Egress address, or which goes to the partner without one.
+/// A frame in which a Node uses an egress IP, or which goes to the partner without one.
 #[derive(Clone, Copy, Debug)]
 pub struct Frame {
     /// When the kernel received it.

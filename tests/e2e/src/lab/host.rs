@@ -20,7 +20,7 @@ pub const V6: usize = 1;
 pub const MAIN: Dual = of_pools(1);
 /// The addresses of a second Egress.
 pub const SECOND: Dual = of_pools(2);
-/// Further addresses of the outside host. Whatever is sent to them must come from an Egress address.
+/// Further addresses of the outside host. Whatever is sent to them must come from an egress IP.
 pub const PARTNER: Dual =
     [IpAddr::V4(Ipv4Addr::new(203, 0, 113, 2)), IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 2))];
 

@@ -132,7 +132,7 @@ impl Lab {
         }
         until("no address is left", || self.replicas.describe().addresses.pop(), Option::is_none);
         for node in NODES.map(Host::Node) {
-            until(&format!("{node} has no Egress address"), || node.egress_addresses(), Vec::is_empty);
+            until(&format!("{node} has no egress IP"), || node.egress_addresses(), Vec::is_empty);
         }
         expect_usual_sources(&[SELECTED, OTHERS].concat());
         self.observer.ask_every(Observer::PAUSE);
@@ -275,7 +275,7 @@ impl Lab {
         until(&format!("an Event {reason} says {words:?}"), events, |all| all.contains(words));
     }
 
-    /// Asserts that a Node has used no Egress address after a moment.
+    /// Asserts that a Node has used no egress IP after a moment.
     #[track_caller]
     pub fn assert_silent(&self, node: u8, since: SystemTime) {
         let frame = self.observer.since(since).into_iter().find(|it| it.mac == mac(node));

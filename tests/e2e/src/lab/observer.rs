@@ -61,7 +61,7 @@ impl Observer {
         }
     }
 
-    /// Returns the frames that have left for the partner without an Egress address, and forgets them.
+    /// Returns the frames that have left for the partner without an egress IP, and forgets them.
     pub fn take_leaks(&self) -> Vec<Frame> {
         let mut state = self.0.state();
         state.receive();

@@ -13,7 +13,7 @@ pub fn verdict(frames: &[Frame], placed: impl Fn(IpAddr) -> Vec<u8>) -> Result<(
     let mut turns = BTreeMap::<IpAddr, Vec<&Frame>>::new();
     for frame in frames {
         if !is_of_pools(frame.source) {
-            return Err(format!("a packet left for the partner without an Egress address: {frame:?}"));
+            return Err(format!("a packet left for the partner without an egress IP: {frame:?}"));
         }
         let firsts = turns.entry(frame.source).or_default();
         if firsts.last().is_none_or(|first| first.mac != frame.mac) {

@@ -60,7 +60,7 @@ impl Harness {
     }
 }
 
-/// The Node of every Egress address, and the revision since which it is there.
+/// The Node of every egress IP, and the revision since which it is there.
 fn epochs(world: &World) -> BTreeMap<String, (String, String, u64)> {
     let placed = world.rows.placements.iter();
     let epoch = |(address, row): (&IpAddr, &PlacementRow)| {

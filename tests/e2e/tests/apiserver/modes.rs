@@ -237,13 +237,13 @@ impl Harness {
         self.ledger(&format!("the change of {name}"), known).await
     }
 
-    /// Waits until the only Egress address is on this Node.
+    /// Waits until the only egress IP is on this Node.
     async fn carried_by(&self, node: &str) -> Rows {
         self.ledger(&format!("the address on {node}"), |rows| on(rows).0 == node).await
     }
 }
 
-/// The Node of the only Egress address, and the revision since which it is there.
+/// The Node of the only egress IP, and the revision since which it is there.
 fn on(rows: &Rows) -> (String, u64) {
     let row = rows.placements.values().next();
     row.map_or((String::new(), 0), |row| (row.node.to_string(), row.stamp.revision))

@@ -161,7 +161,7 @@ impl Run<'_> {
         self.flows.expect_answers();
         if let Some(lost) = lost {
             self.lab.assert_silent(victim, lost);
-            until("the lost Node has no Egress address", || Host::Node(victim).egress_addresses(), Vec::is_empty);
+            until("the lost Node has no egress IP", || Host::Node(victim).egress_addresses(), Vec::is_empty);
             self.measure(fault, victim, began);
         }
         self.lab.judge();
@@ -184,7 +184,7 @@ impl Run<'_> {
             // A planned move does not probe, so the addresses come from nowhere.
             lab.objects.confine(&POOLS, Some("nobody"));
             lab.objects.expect_unassigned("main", "");
-            until("the former Node has no Egress address", || Host::Node(from).egress_addresses(), Vec::is_empty);
+            until("the former Node has no egress IP", || Host::Node(from).egress_addresses(), Vec::is_empty);
             lab.agent(from).expect_renewals(2);
             lab.objects.confine(&POOLS, Some(&Host::Node(victim).to_string()));
             lab.agent(victim).expect_stopped();

@@ -12,7 +12,7 @@ use holdfast_e2e::lab::route::{Connection, Route, expect_sources};
 use holdfast_e2e::lab::wait::until;
 use serde_json::json;
 
-/// An agent whose Egress IP has no carrier also withdraws after two seconds. The condition then only counts its Node.
+/// An agent whose egress IP has no carrier also withdraws after two seconds. The condition then only counts its Node.
 const NO_CARRIER: &[&str] = &["carrier", "NoAgent"];
 
 /// Something that keeps a Node from serving a pool.

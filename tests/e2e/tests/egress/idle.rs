@@ -65,7 +65,7 @@ fn keep_a_static_address_while_idling_begins(lab: &mut Lab) {
     expect_sources(&[Pod(1, 'a')], addresses);
     // The leader watches node2 until it has dropped the previous witness set.
     lab.observer.watch_for(LEASE);
-    let releases = |lab: &mut Lab| lab.agent(2).log().iter().filter(|it| it.contains("released Egress IPs")).count();
+    let releases = |lab: &mut Lab| lab.agent(2).log().iter().filter(|it| it.contains("released egress IPs")).count();
     let before = releases(lab);
     lab.replicas.set_idling(true);
     lab.expect_sessions();

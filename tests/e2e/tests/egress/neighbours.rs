@@ -158,7 +158,7 @@ fn check_repair(lab: &mut Lab, node: u8, script: &str, what: &str) {
     let damaged = SystemTime::now();
     until("the repair is counted", || lab.agent(node).count("egress_repairs", what), |it| *it > repairs);
     flows.expect_answers();
-    until("all flows have an Egress address", || flows.sources(), |all| all.iter().all(|it| MAIN.contains(it)));
+    until("all flows have an egress IP", || flows.sources(), |all| all.iter().all(|it| MAIN.contains(it)));
     let took = damaged.elapsed().unwrap_or_default();
     println!("  node{node} passed traffic again within {took:.0?}");
     assert!(took < REPAIR, "the repair on node{node} took {took:?}");

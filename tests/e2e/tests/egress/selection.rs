@@ -95,7 +95,7 @@ pub fn an_unknown_pod_passes_or_is_held(lab: &mut Lab) {
         let pod = Pod(node, 'a');
         lab.objects.delete(Kind::Pod, &pod.to_string());
         expect_usual_sources(&[pod]);
-        println!("{pod} had its Egress address {:.0?} after the request that created it", window(lab, pod));
+        println!("{pod} had its egress IP {:.0?} after the request that created it", window(lab, pod));
 
         lab.agent(node).start(&["--unknown-pods=drop"], &[]);
         lab.agent(node).expect_ready();

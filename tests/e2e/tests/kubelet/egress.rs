@@ -231,7 +231,7 @@ impl Outside {
         Outside(recorded)
     }
 
-    /// Waits for a new datagram of the Pod on each of these Nodes. Everything until then must have the Egress address.
+    /// Waits for a new datagram of the Pod on each of these Nodes. Everything until then must have the egress IP.
     async fn hears_from(&mut self, nodes: impl IntoIterator<Item = usize>) {
         for _ in 0..self.0.len() {
             self.next_text().await;
