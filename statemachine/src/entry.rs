@@ -113,7 +113,7 @@ pub enum Action {
     Extended(Extended),
     /// Another host answered a probe for a Pod's address, since cluster version 2.
     Decline(Decline),
-    /// Changes nothing. Cluster version 3 introduces it, for the tests of upgrades.
+    /// Changes nothing. A mock next cluster version introduces it, for the tests of upgrades.
     #[cfg(feature = "next-rules")]
     Remark(crate::next_rules::Remark),
 }

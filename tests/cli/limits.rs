@@ -126,7 +126,7 @@ fn declare_sized(row: &str, size: usize) -> Vec<Declaration> {
         }
         "VLAN ID of a pool" => pool(&none, |spec, it| {
             spec["subnetInfo"]["vlan"] = size.into();
-            it.subnet.as_mut().expect("a subnet").vlan = number.try_into().ok();
+            it.subnet.as_mut().expect("a subnet").vlan = Some(number);
         }),
         "Bytes in `holdfast.dev/namespaces`" => {
             let mut keys = repeat(size / 10, |at| format!("key{at:06}"));

@@ -153,7 +153,7 @@ fn check_counts(cluster: &LocalCluster) {
         let [kind, name] = ["kind", "name"].map(|field| pool[field].as_str().expect("text"));
         let [total, used, free] = ["total", "used", "free"].map(|field| pool[field].as_u64().expect("a number"));
         assert_eq!(total, used + free, "{pool}");
-        assert_eq!(list(cluster, &["pool", "get", name]), [pool.clone()]);
+        assert_eq!(list(cluster, &["pool", "get", name]), std::slice::from_ref(&pool));
         let usage = &find(&exported, &json!({"metadata": {"name": name}}))["status"]["usage"];
         assert_eq!([&usage["total"], &usage["used"]], [total, used], "{pool}");
         assert_eq!(held.iter().filter(|it| it["pool"] == format!("{kind} {name}")).count() as u64, used);

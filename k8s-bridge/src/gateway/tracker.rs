@@ -84,7 +84,7 @@ impl<L: Ledger> Tracker<L> {
 
     /// Runs until the future is dropped or the informers end.
     pub async fn run(mut self, client: Client, mut watch_events: mpsc::UnboundedReceiver<WatchEvent>) {
-        let (mut revision, mut subscribed) = (self.ledger.revision(), self.view.subscribed());
+        let (mut revision, mut subscribed) = (self.ledger.revision(), self.view.watch_new_subscribers());
         let mut services = poll_service_cidrs(client).boxed();
         // Without waiting for the first attempt, each new leader would briefly withdraw the Service CIDRs.
         let (mut services_were_tried, mut has_sent) = (false, false);

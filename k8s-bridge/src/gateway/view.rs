@@ -182,7 +182,7 @@ impl GatewayView {
     }
 
     /// Watches for new subscribers.
-    pub(super) fn subscribed(&self) -> watch::Receiver<()> {
+    pub(super) fn watch_new_subscribers(&self) -> watch::Receiver<()> {
         self.subscribed.subscribe()
     }
 

@@ -127,7 +127,7 @@ impl<L: Ledger> Reconciler<L> {
                             Ok(_) if has_more => unfinished.push(desired),
                             Ok(_) => self.handle_accepted(&desired),
                             Err(rejection) => {
-                                self.handle_rejected(&desired, (&rejection).into(), rejection.to_string())
+                                self.handle_rejected(&desired, (&rejection).into(), rejection.to_string());
                             }
                         }
                     }

@@ -66,11 +66,11 @@ struct RemovedPod {
 
 impl CacheState {
     /// Puts or removes an object, and returns its previous version.
-    fn replace(&mut self, key: &Key, live: Option<Arc<Live>>) -> Option<Arc<Live>> {
-        self.addresses.update(key, self.live.get(key).map(Arc::as_ref), live.as_deref());
+    fn replace(&mut self, key: Key, live: Option<Arc<Live>>) -> Option<Arc<Live>> {
+        self.addresses.update(&key, self.live.get(&key).map(Arc::as_ref), live.as_deref());
         match live {
-            Some(live) => self.live.insert(key.clone(), live),
-            None => self.live.remove(key),
+            Some(live) => self.live.insert(key, live),
+            None => self.live.remove(&key),
         }
     }
 
@@ -222,14 +222,14 @@ impl Cache {
             if let Some(other) = seen.live.get(&key).filter(|before| before.uid != live.uid).cloned() {
                 seen.record_vanished_pod(&key, &other);
             }
-            seen.replace(&key, Some(live))
+            seen.replace(key, Some(live))
         })
     }
 
     /// Records a delete event. `last` is the object's final version.
     pub fn delete(&self, key: Key, last: &Live) {
         self.write(|seen| {
-            seen.replace(&key, None);
+            seen.replace(key.clone(), None);
             seen.record_deleted_pod(&key, last);
             // The ledger holds nothing for a Namespace or a network, so it would never process the deletion.
             if key.object().is_some() {
@@ -242,7 +242,7 @@ impl Cache {
     pub(super) fn evict(&self, keys: &[Key]) {
         self.write(|seen| {
             for key in keys {
-                if let Some(latest) = seen.replace(key, None) {
+                if let Some(latest) = seen.replace(key.clone(), None) {
                     seen.record_vanished_pod(key, &latest);
                 }
             }

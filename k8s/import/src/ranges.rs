@@ -60,7 +60,7 @@ pub fn take_whereabouts_range(section: &mut Section) -> Result<Option<Subnet>, I
     // whereabouts ignores a bound that is outside the hosts.
     let range = start.filter(|it| hosts.contains(*it)).and_then(|it| Range::new(it, hosts.last())).unwrap_or(hosts);
     let range = end.filter(|it| range.contains(*it)).and_then(|it| Range::new(range.first(), it)).unwrap_or(range);
-    let parse = |item: Value| item.as_str().and_then(parse_exclusion).ok_or_else(|| ("CIDRs or addresses", item));
+    let parse = |item: Value| item.as_str().and_then(parse_exclusion).ok_or(("CIDRs or addresses", item));
     let excluded: Result<Vec<Range>, _> = section.take_list("exclude")?.into_iter().map(parse).collect();
     let excluded = excluded.map_err(|(allowed, item)| section.reject("exclude", item, allowed))?;
     Ok(Some(Subnet { network: network.trunc(), ranges: range.without_all(&excluded), gateway: None }))

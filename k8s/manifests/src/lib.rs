@@ -211,7 +211,7 @@ impl Reader {
         match Kind::find(&api_version, &kind) {
             Some(kind) => self.read_object(place, kind, &value),
             None if api_version == convert::V1ALPHA2 && kind == Kind::IpPool.name() => {
-                self.read_v1alpha2_pool(place, value)
+                self.read_v1alpha2_pool(place, value);
             }
             None => self.handle_unsupported_kind(place, &api_version, &kind, &value),
         }

@@ -78,7 +78,7 @@ pub struct Selection {
     ips: Value,
     #[serde(rename = "cni-args")]
     cni_args: Value,
-    /// The `IPAMClaim` of a KubeVirt VM.
+    /// The `IPAMClaim` of a virtual machine.
     #[serde(rename = "ipam-claim-reference", deserialize_with = "null_is_default")]
     pub claim: Name,
     /// Whether it is from [`DEFAULT_NETWORK`].

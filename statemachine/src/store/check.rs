@@ -141,7 +141,7 @@ impl Tally {
             if (self.meta.history.first..self.meta.indexed).contains(&revision) {
                 let sum = &mut self.expected_index_digest;
                 for_each_index_hash(&change, &mut self.text, |hash| {
-                    *sum = sum.wrapping_add(index_pair_digest((hash, revision)))
+                    *sum = sum.wrapping_add(index_pair_digest((hash, revision)));
                 });
             }
         }

@@ -149,7 +149,7 @@ fn convert_rows(old: &Rows) -> Result<Rows, StoreError> {
     for (key, value) in old {
         match key[0] {
             0x10 => {
-                put_new_row(&mut new, 0x10, key, &(decode_old_row::<(Revision, Millis, Revision)>(key, value)?, 1u32))?
+                put_new_row(&mut new, 0x10, key, &(decode_old_row::<(Revision, Millis, Revision)>(key, value)?, 1u32))?;
             }
             0x11 => settings = decode_old_row(key, value)?,
             0x12 => {

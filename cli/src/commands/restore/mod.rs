@@ -250,7 +250,7 @@ async fn fetch_snapshot(folder: &Folder, to: &Path) -> Result<u64, Failure> {
         match Contents::read(to) {
             Ok(contents) => return Ok(contents.index),
             Err(Error::Store(why)) => {
-                eprint_line(format_args!("warning: the snapshot of entry {index} is damaged: {why}"))
+                eprint_line(format_args!("warning: the snapshot of entry {index} is damaged: {why}"));
             }
             Err(error) => return Err(error.into()),
         }

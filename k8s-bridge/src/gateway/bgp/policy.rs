@@ -126,7 +126,7 @@ impl Reader {
             match peers.iter().find(|other| (other.address, other.port) == (peer.address, peer.port)) {
                 Some(same) if *same == peer => {}
                 Some(_) => {
-                    self.reject_field(&format!("{at}.address"), &value["address"], "one peer per address and port")
+                    self.reject_field(&format!("{at}.address"), &value["address"], "one peer per address and port");
                 }
                 None => peers.push(peer),
             }

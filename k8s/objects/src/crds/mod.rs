@@ -54,7 +54,7 @@ pub fn all_definitions() -> Vec<Value> {
     std::iter::once(bgp_policy).chain(definitions()).collect()
 }
 
-/// The OpenAPI schema (`spec` and `status`) of a kind that is defined here, or null for any other kind.
+/// The JSON schema (`spec` and `status`) of a kind that is defined here, or null for any other kind.
 pub fn openapi_schema(kind: Kind) -> Value {
     let mut definition = match kind {
         Kind::IpPool => pool::ip_pool_definition(),
