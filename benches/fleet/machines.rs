@@ -258,7 +258,7 @@ fn answer(request: &Request, handles: &BTreeMap<u32, Handle>, off: &mut BTreeSet
 /// Without power the agent is not polled. It falls silent, and its connections stay open.
 async fn run_while_powered(node: u32, machine: Machine, mut power: watch::Receiver<bool>) -> Result<()> {
     tokio::time::sleep(ROLLOUT * node).await;
-    let mut agent = simulated::run(machine);
+    let mut agent = simulated::run_simulated_agent(machine);
     loop {
         let is_on = *power.borrow_and_update();
         tokio::select! {

@@ -247,7 +247,12 @@ impl Agent {
     ///
     /// With `has_unconfirmed_set`, no IP is assigned until the witnesses have cleared all earlier leases. Then a
     /// session from a backup need not end first, which could wait for this very agent's answer as a witness.
-    pub fn open_stream(&mut self, identity: Identity, lease: Duration, has_unconfirmed_set: bool) -> Option<Duration> {
+    pub fn try_admit_stream(
+        &mut self,
+        identity: Identity,
+        lease: Duration,
+        has_unconfirmed_set: bool,
+    ) -> Option<Duration> {
         let is_free = !self.is_leased()
             || (has_unconfirmed_set && self.is_unconfirmed())
             || self.desired.as_ref().is_some_and(|session| session.boot == identity.boot);

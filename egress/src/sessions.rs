@@ -116,10 +116,10 @@ impl Sessions {
         }
     }
 
-    /// See [`Agent::open_stream`].
+    /// See [`Agent::try_admit_stream`].
     pub fn open_stream(&mut self, node: &Name, identity: Identity, now: Instant) -> Option<Duration> {
         let agent = self.agents.entry(node.clone()).or_insert_with(|| Agent::new(None, now));
-        let lease = agent.open_stream(identity, self.options.lease, self.witnesses.has_unconfirmed_set());
+        let lease = agent.try_admit_stream(identity, self.options.lease, self.witnesses.has_unconfirmed_set());
         if lease.is_some() {
             self.witnesses.close_stream(node);
         } else if agent.request_heartbeat(self.options.lease, now) {

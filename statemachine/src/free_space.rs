@@ -182,7 +182,7 @@ impl FreeSpace {
     /// Removes the headroom of the block that ends at `last`.
     pub fn remove_tail(&mut self, last: IpAddr) {
         if let Some(span) = self.span_mut(last) {
-            span.remove_tail(number(last));
+            span.remove_headroom_tail(number(last));
         }
     }
 
@@ -284,12 +284,12 @@ impl FreeSpace {
 
     /// Addresses that this pass may take. Saturates at `u128::MAX`.
     pub fn open(&self, pass: Pass) -> u128 {
-        self.spans.iter().fold(0u128, |sum, span| sum.saturating_add(span.layer(pass).count()))
+        self.spans.iter().fold(0u128, |sum, span| sum.saturating_add(span.allocatable_in_pass(pass).count()))
     }
 
     /// The longest run of addresses that this pass may take, inside one range.
     pub fn largest_open_run(&self, pass: Pass) -> u128 {
-        self.spans.iter().map(|span| span.layer(pass).longest()).max().unwrap_or(0)
+        self.spans.iter().map(|span| span.allocatable_in_pass(pass).longest()).max().unwrap_or(0)
     }
 
     /// Finds `n` addresses in one pass, as R4.14 and R4.25 say, and changes nothing. The runs come in the order of the
@@ -299,7 +299,7 @@ impl FreeSpace {
             return Some(Vec::new());
         }
         let layers: Vec<(&Span, Cow<'_, RunSet>)> =
-            self.spans.iter().map(|span| (span, span.layer_for(pass, own))).collect();
+            self.spans.iter().map(|span| (span, span.allocatable_for_owner(pass, own))).collect();
         let roomy = if pass == Pass::Clear && headroom > 0 {
             find_lowest_block(&layers, u128::from(n) + u128::from(headroom))
         } else {

@@ -27,7 +27,7 @@ pub fn last_pool_first(in_force: Rules) -> bool {
 }
 
 /// From cluster version 3 on, only a Pod's own attachment takes the place of its record as a lost Pod: R19.14.
-pub fn loses_unattached_pods(in_force: Rules) -> bool {
+pub fn keeps_pod_lost_until_own_attach(in_force: Rules) -> bool {
     in_force >= 3
 }
 

@@ -20,7 +20,7 @@ const PREFIX: &str = "HOLDFAST_";
 
 /// Returns a warning for each variable that no subcommand reads, or that is set instead of the subcommand's own.
 pub fn unused_variable_warnings(command: &Command, subcommand: Option<&str>) -> Vec<String> {
-    let known = known(command);
+    let known = known_env_variables(command);
     let warning = |name: &str| {
         let twin = CONFUSABLE_VARIABLES.iter().find(|(of, other, _)| Some(*of) == subcommand && *other == name);
         let meant = match twin {
@@ -38,9 +38,9 @@ pub fn unused_variable_warnings(command: &Command, subcommand: Option<&str>) -> 
     set.filter_map(|name| warning(&name)).collect()
 }
 
-fn known(command: &Command) -> BTreeSet<&str> {
+fn known_env_variables(command: &Command) -> BTreeSet<&str> {
     let own = command.get_arguments().filter_map(|arg| arg.get_env()?.to_str());
-    own.chain(command.get_subcommands().flat_map(known)).collect()
+    own.chain(command.get_subcommands().flat_map(known_env_variables)).collect()
 }
 
 fn most_similar<'a>(name: &str, known: &BTreeSet<&'a str>) -> Option<&'a str> {

@@ -19,7 +19,7 @@ struct Line {
 /// Parses a text at one place that expects an address. The error is the reason for rejecting it.
 type AddressParser = Box<dyn Fn(&str) -> Result<(), String>>;
 
-fn cli_parser(words: &'static [&'static str]) -> (String, AddressParser) {
+fn address_parser_for_command(words: &'static [&'static str]) -> (String, AddressParser) {
     let parser = move |text: &str| {
         let words = words.iter().map(|word| if *word == "ADDRESS" { text } else { word });
         Line::try_parse_from(std::iter::once("holdfast").chain(words)).map(drop).map_err(|error| error.to_string())
@@ -51,13 +51,13 @@ fn join_problems(problems: impl IntoIterator<Item: ToString>) -> String {
 fn all_parsers() -> Vec<(String, AddressParser)> {
     use v1::command::Action as Kind;
     vec![
-        cli_parser(&["grant", "vm", "--pool", "p", "--address", "ADDRESS"]),
-        cli_parser(&["grant", "get", "ADDRESS"]),
-        cli_parser(&["history", "ADDRESS"]),
-        cli_parser(&["explain", "shop/web", "--to", "ADDRESS"]),
-        cli_parser(&["watch", "--address", "ADDRESS"]),
-        cli_parser(&["pin", "e", "n", "--address", "ADDRESS"]),
-        cli_parser(&["unpin", "e", "--address", "ADDRESS"]),
+        address_parser_for_command(&["grant", "vm", "--pool", "p", "--address", "ADDRESS"]),
+        address_parser_for_command(&["grant", "get", "ADDRESS"]),
+        address_parser_for_command(&["history", "ADDRESS"]),
+        address_parser_for_command(&["explain", "shop/web", "--to", "ADDRESS"]),
+        address_parser_for_command(&["watch", "--address", "ADDRESS"]),
+        address_parser_for_command(&["pin", "e", "n", "--address", "ADDRESS"]),
+        address_parser_for_command(&["unpin", "e", "--address", "ADDRESS"]),
         ("wire::address".to_owned(), Box::new(|text| wire::address("f", text).map(drop).map_err(|it| it.to_string()))),
         (
             "Reference".to_owned(),

@@ -69,8 +69,8 @@ impl Input {
             declared.into_iter().filter_map(|id| if let ObjectId::Reservation(id) = id { Some(id) } else { None });
         let reserved: BTreeSet<_> = reserved.filter(|id| id.network().is_some()).collect();
         if !reserved.is_empty() {
-            let plan =
-                translate::plan_over(&reserved, &self.objects, source, None).map_err(|it| self.to_failure(it))?;
+            let plan = translate::plan_with_existing_reservations(&reserved, &self.objects, source, None)
+                .map_err(|it| self.to_failure(it))?;
             let printed: BTreeSet<_> = self.plan.warnings.iter().collect();
             let new = plan.warnings.iter().filter(|it| !printed.contains(it));
             new.for_each(|warning| output::eprint_line(format_args!("warning: {warning}")));

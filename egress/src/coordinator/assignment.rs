@@ -31,12 +31,12 @@ impl Coordinator {
         // Until every agent has reported or is lost, routes and status stay as the previous leader left them.
         if self.sessions.are_holders_known() {
             self.is_round_due |= !self.states.is_initialized();
-            self.update_exits(&states);
+            self.update_route_sources(&states);
             self.publish_states(states, turn);
         }
     }
 
-    fn update_exits(&mut self, states: &[AddressState]) {
+    fn update_route_sources(&mut self, states: &[AddressState]) {
         let (mut sources, mut previous) = (Sources::new(), std::mem::take(&mut self.shared_ports));
         for (it, state) in self.placements.addresses.iter().zip(states) {
             let shared =

@@ -179,7 +179,7 @@ impl Coordinator {
                 }
             }
             Input::Closed { node, stream } => self.handle_closed(&node, stream),
-            Input::Kubernetes(update) => self.handle_update(update),
+            Input::Kubernetes(update) => self.handle_cluster_update(update),
             Input::Speaker(node, config) => {
                 self.bgp.set_speaker(&node, config);
                 if self.sessions.watchlist.contains(&node) { &mut self.due } else { &mut self.deferred }.insert(node);
@@ -189,7 +189,7 @@ impl Coordinator {
         }
     }
 
-    fn handle_update(&mut self, update: Update) {
+    fn handle_cluster_update(&mut self, update: Update) {
         if update.whole {
             self.routes.set_all_pods(update.pods.into_iter().filter_map(|(address, pod)| Some((address, pod?))));
             self.due.extend(std::mem::take(&mut self.nodes_awaiting_pods));

@@ -128,7 +128,7 @@ impl Coordinator {
         if self.placements.nodes.get(node).is_some_and(Host::is_excluded_from_witnesses) {
             report.witness.iter_mut().for_each(|witness| witness.sets.clear());
         }
-        self.admit_egress_nodes(node, &report.routes, now);
+        self.admit_egress_nodes_named_in_routes(node, &report.routes, now);
         self.record_routes(node, &mut report);
         self.emit_new_warnings(node, &report);
         self.traffic.handle_report(node, &mut report);
@@ -163,7 +163,7 @@ impl Coordinator {
     }
 
     /// A new leader learns which Node has a static IP only from the agents' routes.
-    fn admit_egress_nodes(&mut self, reporter: &Name, routes: &[v1::PodRoute], now: Instant) {
+    fn admit_egress_nodes_named_in_routes(&mut self, reporter: &Name, routes: &[v1::PodRoute], now: Instant) {
         for route in routes {
             let nodes = route.by_destination.iter().map(|it| &it.egress_node).chain([&route.egress_node]);
             for node in nodes.filter(|it| ***it != **reporter) {

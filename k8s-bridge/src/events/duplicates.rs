@@ -97,7 +97,9 @@ impl<L: Ledger> DuplicateMonitor<L> {
             Some(PoolId { kind: PoolKind::IpPool, name }) => Some(Scope::Pool(name)),
             _ => {
                 let network = pod.reported_addresses().into_iter().find(|it| it.address == address)?.network;
-                Some(network.map_or(Scope::Cluster, |network| scope_of(&network, self.find_plugin(&network), node)))
+                Some(network.map_or(Scope::Cluster, |network| {
+                    address_uniqueness_scope(&network, self.find_plugin(&network), node)
+                }))
             }
         }
     }
@@ -112,7 +114,7 @@ impl<L: Ledger> DuplicateMonitor<L> {
 
 /// Copies of a network in several Namespaces share their link. host-local gives out the same range on each Node, which
 /// is right for a bridge without an uplink.
-fn scope_of(network: &str, plugin: Option<Value>, node: &Name) -> Scope {
+fn address_uniqueness_scope(network: &str, plugin: Option<Value>, node: &Name) -> Scope {
     let Some(plugin) = plugin else { return Scope::Network(network.to_owned(), Some(node.clone())) };
     let link = plugin["master"].as_str().or(plugin["bridge"].as_str());
     let name =

@@ -188,7 +188,7 @@ impl<L: Ledger> Tracker<L> {
             tables.clock().revision
         });
         for name in egresses {
-            self.read_egress(&name);
+            self.refresh_egress_rules(&name);
             consume_budget().await;
         }
         for address in addresses {
@@ -207,7 +207,7 @@ impl<L: Ledger> Tracker<L> {
             for change in changes {
                 match change.event {
                     Event::Put(ObjectId::Egress(name)) | Event::Deleted(ObjectId::Egress(name)) => {
-                        self.read_egress(&name);
+                        self.refresh_egress_rules(&name);
                     }
                     Event::Attached { address, .. } | Event::Detached { had: Some((address, _)), .. } => {
                         self.read_attachment(address);
@@ -228,7 +228,7 @@ impl<L: Ledger> Tracker<L> {
 
     /// Applies the API server's version of an Egress as well as the ledger's. Otherwise Pods would send from their
     /// Node's address while the ledger lags or rejects their Egress.
-    fn read_egress(&mut self, name: &Name) {
+    fn refresh_egress_rules(&mut self, name: &Name) {
         let row = self.ledger.read(|ledger| {
             let tables = ledger.tables();
             tables.egresses().get(name).map(|row| (row.created.clone(), tables.egress_rest(name)))
@@ -287,7 +287,7 @@ impl<L: Ledger> Tracker<L> {
             Some(written) => self.live_rules.insert(name.clone(), written),
             None => self.live_rules.remove(name),
         };
-        self.read_egress(name);
+        self.refresh_egress_rules(name);
     }
 
     /// Handles an update of a hostNetwork Pod, or the deletion of any Pod.

@@ -115,8 +115,9 @@ impl<L: Ledger> Reconciler<L> {
         }
         let recorded = key.object().and_then(|object| self.ledger.recorded_uid(&object));
         let other = recorded.filter(|recorded| *recorded != live.uid);
-        let behind =
-            other.is_some_and(|uid| self.unobserved_pods.contains(key, &uid) || self.has_own_grants(key, &uid));
+        let behind = other.is_some_and(|uid| {
+            self.unobserved_pods.contains(key, &uid) || self.has_grants_outside_reservations(key, &uid)
+        });
         if !behind {
             self.unobserved_pods.remove(key);
         }
@@ -125,7 +126,7 @@ impl<L: Ledger> Reconciler<L> {
 
     /// Whether a Pod holds addresses outside reservations. An Attach grants these even if no watch has shown the Pod,
     /// so another Pod of its name in the cache may be the older one.
-    fn has_own_grants(&self, key: &Key, uid: &Name) -> bool {
+    fn has_grants_outside_reservations(&self, key: &Key, uid: &Name) -> bool {
         if key.kind != Kind::Pod {
             return false;
         }
@@ -163,8 +164,10 @@ impl<L: Ledger> Reconciler<L> {
         // The object may have taken the name of one that is gone, and for which the ledger still holds something.
         let object = key.object()?;
         // An Attach may have been applied since `is_cache_stale` ran. The feed then queues the Pod again.
-        let gone =
-            self.ledger.recorded_uid(&object).filter(|uid| *uid != live.uid && !self.has_own_grants(&key, uid))?;
+        let gone = self
+            .ledger
+            .recorded_uid(&object)
+            .filter(|uid| *uid != live.uid && !self.has_grants_outside_reservations(&key, uid))?;
         Desired::from_actions(key, None, [build_deletion(object, gone)], Vec::new())
     }
 
@@ -215,7 +218,7 @@ impl<L: Ledger> Reconciler<L> {
     fn has_grants_on_fenced_node(&self, key: &Key, live: &Live) -> bool {
         self.is_terminating_on_fenced_node(live)
             && !self.ledger.read(|ledger| ledger.is_bound(&live.uid))
-            && self.has_own_grants(key, &live.uid)
+            && self.has_grants_outside_reservations(key, &live.uid)
     }
 
     /// Whether a Pod is being deleted, and its Node is fenced.

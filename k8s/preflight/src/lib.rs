@@ -53,7 +53,7 @@ pub async fn predict(client: &Client, mode: Mode, cluster: Option<&str>, plan: &
     let is_new = cluster.is_none();
     let (api, mut storage, nodes, cni, service_cidrs, bgp) = tokio::join!(
         check_api_server(client, mode, cluster, plan.installs_crds),
-        storage::check(client, plan),
+        storage::check_storage(client, plan),
         nodes::check(client, plan, is_new),
         cni::check(client, plan.egress_gateway),
         async { if plan.egress_gateway { server::check_service_cidrs(client).await } else { None } },
@@ -69,7 +69,7 @@ async fn check_api_server(client: &Client, mode: Mode, cluster: Option<&str>, in
         server::check_lease(client, cluster),
         crds::check(client, mode, installs_crds),
         antrea::check(client, mode),
-        webhooks::check(client, mode),
+        webhooks::check_webhooks(client, mode),
         api_services::check(client),
         rbac::check(client, mode),
     );

@@ -20,7 +20,7 @@ const CLAIM_PREFIX: &str = "data-holdfast-";
 const USE_LOCAL: &str = "set the chart value storage.local.enabled=true (check it with --local-storage)";
 
 /// Looks for a provisioner, or else for enough existing volumes.
-pub async fn check(client: &Client, plan: &Plan) -> Check {
+pub async fn check_storage(client: &Client, plan: &Plan) -> Check {
     check_volumes(client, plan).await.map_or_else(|error| Check::unknown(ABOUT, &error.to_string()), Check::from)
 }
 

@@ -54,7 +54,7 @@ struct Rule {
 
 impl Rule {
     /// Whether it matches pools or Egresses, or their status.
-    fn matches(&self) -> bool {
+    fn matches_pools_or_egresses(&self) -> bool {
         let of_group = self.api_groups.iter().any(|group| group == "*" || group == GROUP);
         let is_ours = |resource: &String| {
             let resource = resource.split('/').next().unwrap_or_default();
@@ -65,7 +65,7 @@ impl Rule {
 }
 
 /// Checks every webhook that matches pools or Egresses.
-pub async fn check(client: &Client, mode: Mode) -> Vec<Finding> {
+pub async fn check_webhooks(client: &Client, mode: Mode) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (kind, plural) in KINDS {
         match list_matching_webhooks(client, kind, plural).await {
@@ -110,7 +110,7 @@ async fn list_matching_webhooks(
         let Some(webhooks) = configuration.data.get("webhooks") else { continue };
         let webhooks =
             Vec::<Webhook>::deserialize(webhooks).map_err(|error| ListError::Malformed(name.clone(), error))?;
-        let of_ours = webhooks.into_iter().filter(|webhook| webhook.rules.iter().any(Rule::matches));
+        let of_ours = webhooks.into_iter().filter(|webhook| webhook.rules.iter().any(Rule::matches_pools_or_egresses));
         asked.extend(of_ours.map(|webhook| (name.clone(), webhook)));
     }
     Ok(asked)
@@ -177,7 +177,11 @@ mod tests {
         for (resource, counts) in
             [("ippools", true), ("egresses/status", true), ("*", true), ("*/*", true), ("tiers", false)]
         {
-            assert_eq!(webhook("a", resource, None).rules.iter().any(Rule::matches), counts, "{resource}");
+            assert_eq!(
+                webhook("a", resource, None).rules.iter().any(Rule::matches_pools_or_egresses),
+                counts,
+                "{resource}"
+            );
         }
     }
 

@@ -107,8 +107,10 @@ impl Plan {
     fn keep_reservations(&mut self, object: &Object, namespace: Option<&Namespace>, lookup: &ManifestLookup) -> bool {
         let Object::StatefulSet(set) = object else { return false };
         let (id, uid) = (stateful_set::stateful_set_id(&set.metadata), uid(object.kind(), &set.metadata));
-        let (layout, count) =
-            (LazyCell::new(|| stateful_set::object_layout(object, namespace, lookup)), self.declared.len());
+        let (layout, count) = (
+            LazyCell::new(|| stateful_set::stateful_set_network_layout(object, namespace, lookup)),
+            self.declared.len(),
+        );
         let on_networks = lookup.reserved.range(id.on_network("")..).take_while(|of| id.includes(of));
         for kept in on_networks.filter(|it| layout.keeps_reservation(it)) {
             if self.declared.insert(ObjectId::Reservation(kept.clone()), uid.clone()).is_none() {
@@ -204,12 +206,12 @@ pub fn plan<'a>(
     source: &Source,
     only_in_term: Option<u64>,
 ) -> Result<Plan, Vec<FieldProblem>> {
-    plan_over(&BTreeSet::new(), objects, source, only_in_term)
+    plan_with_existing_reservations(&BTreeSet::new(), objects, source, only_in_term)
 }
 
 /// Like [`plan`], for a ledger in which the source has declared these reservations. One on a missing or invalid network
 /// stays declared.
-pub fn plan_over<'a>(
+pub fn plan_with_existing_reservations<'a>(
     reserved: &BTreeSet<StatefulSetId>,
     objects: impl IntoIterator<Item = &'a Object>,
     source: &Source,

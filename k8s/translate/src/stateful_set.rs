@@ -108,7 +108,11 @@ pub(super) fn template_layout(set: &StatefulSet, pools: &[Name], lookup: &dyn Ob
 }
 
 /// Like `template_layout`, with the pools read from the object. Errors and warnings are discarded.
-pub(super) fn object_layout(object: &Object, namespace: Option<&Namespace>, lookup: &dyn ObjectLookup) -> Layout {
+pub(super) fn stateful_set_network_layout(
+    object: &Object,
+    namespace: Option<&Namespace>,
+    lookup: &dyn ObjectLookup,
+) -> Layout {
     let Object::StatefulSet(set) = object else { return Layout::default() };
     let (pools, _) =
         requested_pools_and_addresses(set, namespace, &Accepted::default(), &mut Diagnostics::new(object.reference()));
@@ -121,7 +125,11 @@ pub fn served_networks(
     namespace: Option<&Namespace>,
     lookup: &dyn ObjectLookup,
 ) -> Vec<(String, Vec<Name>)> {
-    object_layout(set, namespace, lookup).served.into_iter().map(|network| (network.label, network.pools)).collect()
+    stateful_set_network_layout(set, namespace, lookup)
+        .served
+        .into_iter()
+        .map(|network| (network.label, network.pools))
+        .collect()
 }
 
 /// Splits the pools and fixed addresses between the StatefulSet's own reservation and those on networks.

@@ -92,7 +92,7 @@ impl DivergenceDetector {
 
     /// Compares the rows of all members as leader, and notifies each one that differs from the majority. A member that
     /// was stopped for that before is reported as it was then.
-    pub(crate) async fn compare_rows(&self, deadline: Instant) -> Result<pb::CompareResponse, CompareError> {
+    pub(crate) async fn compare_rows_as_leader(&self, deadline: Instant) -> Result<pb::CompareResponse, CompareError> {
         let mut compared = self.rows.compare_members(deadline).await?;
         let metrics = &self.telemetry.metrics;
         if compared.has_majority {
@@ -122,8 +122,10 @@ impl DivergenceDetector {
     }
 
     /// Runs the row comparison locally on the leader, or forwards it there.
-    pub(crate) async fn compare_rows_on_leader(&self, deadline: Instant) -> Result<pb::CompareResponse, CompareError> {
-        let Some((node, leader)) = self.members.remote_leader() else { return self.compare_rows(deadline).await };
+    pub(crate) async fn compare_rows_or_forward(&self, deadline: Instant) -> Result<pb::CompareResponse, CompareError> {
+        let Some((node, leader)) = self.members.remote_leader() else {
+            return self.compare_rows_as_leader(deadline).await;
+        };
         let mut client = self.peers.message_client(&leader.address)?;
         let request = pb::CompareRequest { route: Some(self.peers.route_to(node)), timeout_ms: millis_until(deadline) };
         let answer = async { client.compare(request).await.map_err(CompareError::Call) };
@@ -203,7 +205,7 @@ impl DivergenceDetector {
     }
 
     async fn compare_rows_within(&self, time: Duration) {
-        let compared = self.compare_rows(Instant::now() + time).await;
+        let compared = self.compare_rows_as_leader(Instant::now() + time).await;
         if let Some(why) =
             compared.map_or_else(|error| Some(error.to_string()), |compared| describe_skipped_voter(&compared))
         {

@@ -60,7 +60,7 @@ impl Node {
                 sender.send_if_modified(|revision| std::mem::replace(revision, now) != now);
             }
         });
-        replica.tasks.spawn(store_writer::run(
+        replica.tasks.spawn(store_writer::flush_after_each_apply(
             replica.store.clone(),
             replica.applied.clone(),
             replica.lifecycle.clone(),
@@ -367,7 +367,7 @@ impl Node {
         running.reads.wait_until_linearizable(deadline).await?;
         running
             .comparison
-            .compare_rows_on_leader(deadline)
+            .compare_rows_or_forward(deadline)
             .await
             .map_err(|error| ReadError::NotReady { why: error.to_string() })
     }

@@ -353,7 +353,7 @@ impl pb::peer_server::Peer for PeerService {
         let request = request.into_inner();
         let replica = self.check_route(request.route)?;
         let compared =
-            expect_running(&replica).comparison.compare_rows(deadline_from_timeout(request.timeout_ms)).await;
+            expect_running(&replica).comparison.compare_rows_as_leader(deadline_from_timeout(request.timeout_ms)).await;
         compared.map(Response::new).map_err(|error| Status::unavailable(error.to_string()))
     }
 

@@ -14,7 +14,11 @@ use crate::storage::applied::Applied;
 const FLUSH_DELAY: Duration = Duration::from_millis(50);
 
 /// Flushes after every change of `applied`. A failed write is fatal.
-pub(crate) async fn run(store: Arc<Store>, mut applied: watch::Receiver<Applied>, lifecycle: Lifecycle) {
+pub(crate) async fn flush_after_each_apply(
+    store: Arc<Store>,
+    mut applied: watch::Receiver<Applied>,
+    lifecycle: Lifecycle,
+) {
     while applied.changed().await.is_ok() {
         tokio::time::sleep(FLUSH_DELAY).await;
         applied.mark_unchanged();

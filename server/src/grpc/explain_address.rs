@@ -57,7 +57,7 @@ fn explain_held_address(ledger: &Ledger, address: IpAddr, row: &GrantRow) -> v1:
     if let Some(pod) = &held.pod {
         text = format!("{text}; its Pod is {pod}");
     }
-    if let Some(kept) = views::describe_retention(ledger, &row.holder) {
+    if let Some(kept) = views::describe_retention_period(ledger, &row.holder) {
         text = format!("{text}; the ordinal is {kept}");
     }
     if let Some(users) = describe_users(ledger, address) {

@@ -244,7 +244,7 @@ fn ordinal_state(row: Option<&OrdinalRow>, wanted: bool) -> String {
 }
 
 /// Describes how long the holding ordinal retains its address. `None` if it is wanted, or if the holder is no ordinal.
-pub fn describe_retention(ledger: &Ledger, holder: &Holder) -> Option<String> {
+pub fn describe_retention_period(ledger: &Ledger, holder: &Holder) -> Option<String> {
     let Holder::Ordinal { id, ordinal, .. } = holder else { return None };
     let reservation = ledger.tables().reservations().get(id)?;
     let state = ordinal_state(ledger.tables().ordinals().get(&(id.clone(), *ordinal)).as_ref(), false);

@@ -46,7 +46,7 @@ struct Tail {
 /// Two spans are equal if their addresses are. Which layers were made already does not count.
 impl PartialEq for Span {
     fn eq(&self, other: &Span) -> bool {
-        let layers = |span: &Span| Pass::ALL.map(|pass| span.layer(pass).runs().collect::<Vec<_>>());
+        let layers = |span: &Span| Pass::ALL.map(|pass| span.allocatable_in_pass(pass).runs().collect::<Vec<_>>());
         self.range == other.range
             && self.withheld.runs().eq(other.withheld.runs())
             && self.idle.runs().eq(other.idle.runs())
@@ -98,7 +98,7 @@ impl Span {
     }
 
     /// The addresses that a pass may take.
-    pub(super) fn layer(&self, pass: Pass) -> &RunSet {
+    pub(super) fn allocatable_in_pass(&self, pass: Pass) -> &RunSet {
         match pass {
             Pass::Clear => self.clear.as_ref().unwrap_or_else(|| self.non_cooling()),
             Pass::Headroom => self.non_cooling(),
@@ -109,8 +109,8 @@ impl Span {
 
     /// The addresses that a pass may take for an owner. The layer is only copied if the owner has extra ones in this
     /// range.
-    pub(super) fn layer_for(&self, pass: Pass, own: Own<'_>) -> Cow<'_, RunSet> {
-        let layer = self.layer(pass);
+    pub(super) fn allocatable_for_owner(&self, pass: Pass, own: Own<'_>) -> Cow<'_, RunSet> {
+        let layer = self.allocatable_in_pass(pass);
         if pass >= Pass::Cooling {
             return Cow::Borrowed(layer);
         }
@@ -285,7 +285,7 @@ impl Span {
         }
     }
 
-    pub(super) fn remove_tail(&mut self, last: u128) {
+    pub(super) fn remove_headroom_tail(&mut self, last: u128) {
         self.clear_headroom(last);
         self.tails.remove(&last);
     }
@@ -314,7 +314,8 @@ impl Span {
             let run = from.checked_add(1).and_then(|next| layer.run_at(next));
             count == 0 || run.zip(to).is_some_and(|((_, end), to)| end >= to)
         };
-        in_layer(self.non_cooling(), last, own) && in_layer(self.layer(Pass::Clear), last + own, count - own)
+        in_layer(self.non_cooling(), last, own)
+            && in_layer(self.allocatable_in_pass(Pass::Clear), last + own, count - own)
     }
 
     /// Recomputes the headroom after a tail: the addresses wanted, up to the next held one.

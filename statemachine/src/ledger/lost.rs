@@ -30,7 +30,7 @@ impl Ledger {
         addresses.extend(self.granted_to_pod(&namespace, &name, &uid));
         addresses.sort_unstable();
         addresses.dedup();
-        if rules::loses_unattached_pods(self.now.rules) {
+        if rules::keeps_pod_lost_until_own_attach(self.now.rules) {
             addresses.retain(|address| self.attachments_of(*address).all(|(_, row)| row.pod.uid != uid));
         }
         let pod = PodRef { namespace, name, uid, container_id: None, interface: None };
@@ -45,7 +45,7 @@ impl Ledger {
 
     /// Whether a Pod without attachments counts as ended: R19.13, R19.14.
     fn is_termination_reported_by_agents(&self, node: Option<&Name>) -> bool {
-        if rules::loses_unattached_pods(self.now.rules) {
+        if rules::keeps_pod_lost_until_own_attach(self.now.rules) {
             // A Pod whose deletion no leader saw has usually had its CNI DEL, if the agents serve IPAM at all.
             node.is_none() && !self.tables().attachments().is_empty() && self.has_agent(None)
         } else {

@@ -93,7 +93,7 @@ impl Ledger {
             plan.waiting.extend(missing);
             return plan;
         }
-        plan.allocations = self.reclaim_closed_addresses(id, &mut families, &served);
+        plan.allocations = self.return_closed_addresses_to_ordinals(id, &mut families, &served);
         plan.needed_count = plan.allocations.len();
         for family in &families {
             let needs = self.ordinals_needing_address(family, &served);
@@ -162,7 +162,7 @@ impl Ledger {
     }
 
     /// Returns closed addresses to the ordinals that held and need them: R5.30. They count as held from then on.
-    fn reclaim_closed_addresses(
+    fn return_closed_addresses_to_ordinals(
         &self,
         id: &StatefulSetId,
         families: &mut [FamilyPlan<'_>],
@@ -405,7 +405,7 @@ impl Ledger {
         }
         let (served, _) = Self::allocatable_ordinals(spec, &families);
         let mut conditions = Vec::new();
-        let mut needs_anything = !self.reclaim_closed_addresses(id, &mut families, &served).is_empty();
+        let mut needs_anything = !self.return_closed_addresses_to_ordinals(id, &mut families, &served).is_empty();
         for part in &families {
             let needs = self.ordinals_needing_address(part, &served);
             needs_anything |= !needs.is_empty();

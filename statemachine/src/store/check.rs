@@ -52,7 +52,7 @@ impl Store {
                 tally.add(key, &value)?;
             }
         }
-        tally.finish()
+        tally.verify_into_meta()
     }
 }
 
@@ -148,7 +148,7 @@ impl Tally {
         Ok(())
     }
 
-    fn finish(self) -> Result<Meta, StoreError> {
+    fn verify_into_meta(self) -> Result<Meta, StoreError> {
         let damaged = |what: String| Err(StoreError::Damaged(what));
         let said = self.meta;
         let mut meta = said.clone();

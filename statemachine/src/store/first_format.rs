@@ -133,7 +133,7 @@ fn decode_old_row<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<T, St
 }
 
 /// Adds a row of format 1. Its key has another first byte than in format 0, and the same rest.
-fn put_new_row(rows: &mut Rows, tag: u8, key: &[u8], row: &impl Serialize) -> Result<(), StoreError> {
+fn put_format_1_row(rows: &mut Rows, tag: u8, key: &[u8], row: &impl Serialize) -> Result<(), StoreError> {
     let mut value = Vec::new();
     codec::encode_version_into(Kind::Row, 1, row, &mut value).map_err(value_error(&key))?;
     rows.insert([&[tag], &key[1..]].concat(), value);
@@ -149,31 +149,36 @@ fn convert_rows(old: &Rows) -> Result<Rows, StoreError> {
     for (key, value) in old {
         match key[0] {
             0x10 => {
-                put_new_row(&mut new, 0x10, key, &(decode_old_row::<(Revision, Millis, Revision)>(key, value)?, 1u32))?;
+                put_format_1_row(
+                    &mut new,
+                    0x10,
+                    key,
+                    &(decode_old_row::<(Revision, Millis, Revision)>(key, value)?, 1u32),
+                )?;
             }
             0x11 => settings = decode_old_row(key, value)?,
             0x12 => {
                 let (source, wanted, usable, waiting, stamp, used): Pool = decode_old_row(key, value)?;
                 ranges.extend(usable.iter().map(|range| (*range, wanted.0.clone(), wanted.5)));
                 let (strict, tenants) = (false, (Selector::default(), None::<u32>));
-                put_new_row(&mut new, 0x12, key, &(source, (wanted, strict, tenants), usable, waiting, stamp))?;
-                put_new_row(&mut new, 0x13, key, &used)?;
+                put_format_1_row(&mut new, 0x12, key, &(source, (wanted, strict, tenants), usable, waiting, stamp))?;
+                put_format_1_row(&mut new, 0x13, key, &used)?;
             }
             0x13 => {
                 let retired: (Vec<Range>, Millis, Stamp) = decode_old_row(key, value)?;
                 if let Some(crate::Key::Retired(pool)) = super::decode_key(&[&[0x14], &key[1..]].concat()) {
                     ranges.extend(retired.0.iter().map(|range| (*range, pool.clone(), retired.1)));
                 }
-                put_new_row(&mut new, 0x14, key, &retired)?;
+                put_format_1_row(&mut new, 0x14, key, &retired)?;
             }
-            0x14 => put_new_row(&mut new, 0x15, key, &decode_old_row::<(PoolId, Holder, Stamp)>(key, value)?)?,
+            0x14 => put_format_1_row(&mut new, 0x15, key, &decode_old_row::<(PoolId, Holder, Stamp)>(key, value)?)?,
             0x15 => {
                 let (until, former): (Millis, Holder) = decode_old_row(key, value)?;
                 let cooling = super::decode_key(&[&[0x16], &key[1..]].concat());
                 let has = |range: &Range| matches!(cooling, Some(crate::Key::Cooling(it)) if range.contains(it));
                 // An address that no pool has cannot be allocated, so it has nothing to cool down for.
                 if let Some((_, pool, cool_down)) = ranges.iter().find(|(range, ..)| has(range)) {
-                    put_new_row(
+                    put_format_1_row(
                         &mut new,
                         0x16,
                         key,
@@ -186,30 +191,30 @@ fn convert_rows(old: &Rows) -> Result<Rows, StoreError> {
                 // The limit is new, and must not refuse what is there.
                 max_replicas = max_replicas.max(spec.as_ref().map_or(0, |spec| spec.1.min(100_000)));
                 let (spec, pending) = (spec.map(|spec| (spec, BTreeMap::<Name, Name>::new())), None::<()>);
-                put_new_row(&mut new, 0x17, key, &(source, uid, spec, when_deleted, waiting, stamp, pending))?;
+                put_format_1_row(&mut new, 0x17, key, &(source, uid, spec, when_deleted, waiting, stamp, pending))?;
             }
             0x17 => {
                 let (pod, until, stamp, left): Ordinal = decode_old_row(key, value)?;
                 let retained = until.map(|until| (until, until.saturating_sub(stamp.at)));
-                put_new_row(&mut new, 0x18, key, &(pod, retained, stamp, left))?;
+                put_format_1_row(&mut new, 0x18, key, &(pod, retained, stamp, left))?;
             }
             0x18 => {
                 let (egress, rest, stamp): Egress = decode_old_row(key, value)?;
-                put_new_row(&mut new, 0x19, key, &(egress, stamp))?;
+                put_format_1_row(&mut new, 0x19, key, &(egress, stamp))?;
                 if !rest.is_empty() {
-                    put_new_row(&mut new, 0x1a, key, &rest)?;
+                    put_format_1_row(&mut new, 0x1a, key, &rest)?;
                 }
             }
-            0x19 => put_new_row(&mut new, 0x1b, key, &decode_old_row::<(Name, Name, bool, Stamp)>(key, value)?)?,
+            0x19 => put_format_1_row(&mut new, 0x1b, key, &decode_old_row::<(Name, Name, bool, Stamp)>(key, value)?)?,
             0x1a => {
                 let (source, uid, labels, ready, capacity, drained, stamp): Node = decode_old_row(key, value)?;
                 let (kubelet, fenced) = (if ready { Kubelet::Ready } else { Kubelet::Silent }, false);
                 let node = (source, uid, labels, ready, capacity, drained, kubelet, stamp.at, fenced, stamp);
-                put_new_row(&mut new, 0x1c, key, &node)?;
+                put_format_1_row(&mut new, 0x1c, key, &node)?;
             }
             0x1b => {
                 let ((mode, complete, rest), restored) = (decode_old_row::<Adoption>(key, value)?, false);
-                put_new_row(&mut new, 0x1d, key, &(mode, complete, restored, rest))?;
+                put_format_1_row(&mut new, 0x1d, key, &(mode, complete, restored, rest))?;
             }
             _ => return Err(StoreError::Damaged(format!("{} is not a row key", key.escape_ascii()))),
         }
@@ -218,7 +223,7 @@ fn convert_rows(old: &Rows) -> Result<Rows, StoreError> {
     if old.contains_key(&[0x11][..]) || max_replicas != default.max_replicas {
         let added =
             (max_replicas, default.unready_share, default.entry_changes, default.rules_hold, default.lost_pod_age);
-        put_new_row(&mut new, 0x11, &[0x11], &(settings, added))?;
+        put_format_1_row(&mut new, 0x11, &[0x11], &(settings, added))?;
     }
     Ok(new)
 }

@@ -54,7 +54,7 @@ impl<L: Ledger> Reservations<L> {
             for key in self.queues.reservations.take_due().await {
                 match self.reconcile_reservation(&key).await {
                     Ok(()) => self.queues.reservations.reset_backoff(&key),
-                    Err(failure) => self.handle_failure(key, failure),
+                    Err(failure) => self.retry_failed_write(key, failure),
                 }
                 // Most passes never block, and a new leader checks all Reservations.
                 yield_now().await;
@@ -62,7 +62,7 @@ impl<L: Ledger> Reservations<L> {
         }
     }
 
-    fn handle_failure(&self, key: Key, failure: Failure) {
+    fn retry_failed_write(&self, key: Key, failure: Failure) {
         if let Failure::Unavailable(after, why) | Failure::Refused(after, why) = failure {
             warn!(reservation = %key, why, "failed to write a Reservation; retrying with backoff");
             self.feedback.report.failed(&format_args!("Reservation of {key}: {why}"));

@@ -18,7 +18,7 @@ const LIFETIME: Option<Duration> = Some(Duration::from_secs(1));
 const ANY: u32 = 32;
 
 /// A rule for each direction, with the key of a bit in [`SAVED`].
-fn rules_for_bit(bit: u32, rule: impl Fn(Rule, Field) -> Rule) -> [Rule; 2] {
+fn build_bit_rule_per_direction(bit: u32, rule: impl Fn(Rule, Field) -> Rule) -> [Rule; 2] {
     let key = |direction: [u8; 1]| Field::ConnectionId(bit << 1 | u32::from(direction[0]));
     [ORIGINAL, REPLY].map(|direction| rule(Rule::any().equals(Field::Direction, direction), key(direction)))
 }
@@ -28,23 +28,28 @@ impl Plan<'_> {
         let mask = self.options.mark_mask;
         let bits = || (0..u32::BITS).filter(|bit| mask >> bit & 1 == 1);
         table.add_number_set(SAVED);
-        let none = rules_for_bit(ANY, |rule, key| rule.has_mark(mask, 0).delete_from_set(key, SAVED));
+        let none = build_bit_rule_per_direction(ANY, |rule, key| rule.has_mark(mask, 0).delete_from_set(key, SAVED));
         table.add_chain(
             "save-mark",
             None,
             none.into_iter().chain([Rule::any().has_other_mark(mask, 0).goto("save-bits")]),
         );
-        let set =
-            |bit| rules_for_bit(bit, |rule, key| rule.has_other_mark(1 << bit, 0).add_to_set(key, SAVED, LIFETIME));
-        let clear = |bit| rules_for_bit(bit, |rule, key| rule.has_mark(1 << bit, 0).delete_from_set(key, SAVED));
-        let any = rules_for_bit(ANY, |rule, key| rule.add_to_set(key, SAVED, LIFETIME));
+        let set = |bit| {
+            build_bit_rule_per_direction(bit, |rule, key| {
+                rule.has_other_mark(1 << bit, 0).add_to_set(key, SAVED, LIFETIME)
+            })
+        };
+        let clear =
+            |bit| build_bit_rule_per_direction(bit, |rule, key| rule.has_mark(1 << bit, 0).delete_from_set(key, SAVED));
+        let any = build_bit_rule_per_direction(ANY, |rule, key| rule.add_to_set(key, SAVED, LIFETIME));
         table.add_chain("save-bits", None, bits().flat_map(set).chain(bits().flat_map(clear)).chain(any));
         let neutral = Rule::any().set_mark(mask, self.options.mark_for(RouteClass::DIRECT));
         table.add_chain("neutralise", None, [Rule::any().jump("save-mark"), neutral]);
 
-        let any = rules_for_bit(ANY, |rule, key| rule.in_set(key, SAVED).goto("restore-bits"));
+        let any = build_bit_rule_per_direction(ANY, |rule, key| rule.in_set(key, SAVED).goto("restore-bits"));
         table.add_chain("restore-mark", None, [Rule::any().set_mark(mask, 0)].into_iter().chain(any));
-        let restore = |bit| rules_for_bit(bit, |rule, key| rule.in_set(key, SAVED).set_mark(1 << bit, 1 << bit));
+        let restore =
+            |bit| build_bit_rule_per_direction(bit, |rule, key| rule.in_set(key, SAVED).set_mark(1 << bit, 1 << bit));
         table.add_chain("restore-bits", None, bits().flat_map(restore));
     }
 

@@ -26,7 +26,7 @@ const FULL: [&str; 2] = ["full-privileged", "full"];
 const ALL_PORTS: u32 = 1;
 
 /// Whether a block with so many connections to a server would overflow if the meter admitted a whole burst.
-pub fn is_block_full(block: &RangeInclusive<u16>, connections: usize) -> bool {
+pub fn could_burst_overflow_block(block: &RangeInclusive<u16>, connections: usize) -> bool {
     8 * connections >= 3 * block.len()
 }
 

@@ -58,7 +58,7 @@ pub struct Machine {
 }
 
 /// Runs an agent with the default options, until it fails. While the future is not polled, the agent is silent.
-pub fn run(mut machine: Machine) -> Pin<Box<dyn Future<Output = io::Result<()>>>> {
+pub fn run_simulated_agent(mut machine: Machine) -> Pin<Box<dyn Future<Output = io::Result<()>>>> {
     Box::pin(async move {
         let controller = Arc::new(Controller::new(machine.replicas.clone(), machine.agent.clone())?);
         let (adds, observed) = (std::mem::take(&mut machine.adds), machine.observed.clone());

@@ -7,7 +7,7 @@ use holdfast_api::gateway::{SHARED_BLOCK, SourcePorts};
 use holdfast_api::v1::traffic_report::Exhaustion;
 
 use crate::egress::plan::FullBlock;
-use crate::egress::ruleset::is_block_full;
+use crate::egress::ruleset::could_burst_overflow_block;
 use crate::netlink::conntrack::Connection;
 use crate::netlink::ranges::Ranges;
 
@@ -23,7 +23,7 @@ pub fn find_full_blocks(connections: &[Connection], blocks: &BTreeMap<IpAddr, Ra
             *used.entry((client.ip(), *server, range.clone())).or_default() += 1;
         }
     }
-    let full = used.into_iter().filter(|((.., range), count)| is_block_full(range, *count));
+    let full = used.into_iter().filter(|((.., range), count)| could_burst_overflow_block(range, *count));
     full.map(|((pod, server, range), _)| FullBlock { pod, server, is_privileged: *range.end() < 1024 }).collect()
 }
 

@@ -34,29 +34,30 @@ struct Term {
 }
 
 impl Term {
-    fn get_or_start(known: &mut Option<Term>, number: u64, now: Instant) -> &mut Term {
-        known.take_if(|term| term.number != number);
-        known.get_or_insert_with(|| Term { number, began: now, last_heartbeats: HashMap::new() })
+    fn get_or_start(known: &mut Option<Term>, term_number: u64, now: Instant) -> &mut Term {
+        known.take_if(|term| term.number != term_number);
+        known.get_or_insert_with(|| Term { number: term_number, began: now, last_heartbeats: HashMap::new() })
     }
 }
 
 impl LastSeen {
     /// Whether a Node's agent has sent a heartbeat in this term.
-    pub fn has_heartbeat(&self, number: u64, node: &Name) -> bool {
+    pub fn has_heartbeat(&self, term_number: u64, node: &Name) -> bool {
         let term = self.0.lock();
-        term.as_ref().is_some_and(|term| term.number == number && term.last_heartbeats.contains_key(node))
+        term.as_ref().is_some_and(|term| term.number == term_number && term.last_heartbeats.contains_key(node))
     }
 
     /// Whether some running agents may not have sent a heartbeat in this term yet.
-    pub fn is_early_in_term(&self, number: u64, silence: Duration, now: Instant) -> bool {
+    pub fn is_early_in_term(&self, term_number: u64, silence: Duration, now: Instant) -> bool {
         let term = self.0.lock();
-        term.as_ref().is_none_or(|term| term.number != number || now.saturating_duration_since(term.began) < silence)
+        term.as_ref()
+            .is_none_or(|term| term.number != term_number || now.saturating_duration_since(term.began) < silence)
     }
 
     /// Whether a Node's agent has sent no heartbeat for this long, within this term.
-    pub fn is_silent(&self, number: u64, node: &Name, silence: Duration, now: Instant) -> bool {
+    pub fn is_silent(&self, term_number: u64, node: &Name, silence: Duration, now: Instant) -> bool {
         let mut term = self.0.lock();
-        let term = Term::get_or_start(&mut term, number, now);
+        let term = Term::get_or_start(&mut term, term_number, now);
         now.saturating_duration_since(term.last_heartbeats.get(node).map_or(term.began, |(_, at)| *at)) >= silence
     }
 
@@ -64,14 +65,14 @@ impl LastSeen {
     /// whether the ledger's agent for the Node has this boot ID, and is `None` if there is none.
     pub fn try_record_heartbeat(
         &self,
-        number: u64,
+        term_number: u64,
         agent: &PutAgent,
         is_recorded: Option<bool>,
         silence: Duration,
         now: Instant,
     ) -> bool {
         let mut term = self.0.lock();
-        let term = Term::get_or_start(&mut term, number, now);
+        let term = Term::get_or_start(&mut term, term_number, now);
         if is_recorded != Some(true) {
             let is_recent = |at: Instant| now.saturating_duration_since(at) < silence;
             // Prune only before the map would grow, so that a heartbeat takes amortized constant time.
