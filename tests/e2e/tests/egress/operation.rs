@@ -70,7 +70,8 @@ pub fn the_replicas_cap_the_lease_of_a_restart(lab: &mut Lab) {
 }
 
 pub fn what_somebody_deletes_is_repaired(lab: &mut Lab) {
-    let tables = "nft list tables | grep holdfast | sed 's/^/delete /' | nft --file -";
+    // Only the agent can delete `holdfast-hooks`.
+    let tables = "nft list tables | grep holdfast | grep -v hooks | sed 's/^/delete /' | nft --file -";
     let rules = "for family in -4 -6; do
         ip $family rule | grep fwmark | cut -d: -f1 | xargs -n 1 ip $family rule delete priority
     done";

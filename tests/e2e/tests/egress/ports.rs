@@ -143,6 +143,13 @@ fn send_from_ports(pod: Host, server: &UdpSocket, ports: std::ops::Range<u16>) -
     pod.enter(|| ports.map_while(send).collect())
 }
 
+/// On a busy machine, thousands of flows take longer than the 30 s for which conntrack keeps the first.
+fn keep_udp_flows(lab: &mut Lab) {
+    for node in NODES {
+        lab.set_sysctl(Host::Node(node), "netfilter/nf_conntrack_udp_timeout", 180);
+    }
+}
+
 /// Gives the Egress `main` 66 idle Pods besides, which shrinks the IPv4 blocks to 504 ports or fewer.
 fn add_idle_pods(lab: &Lab) {
     let mut names: Vec<String> = SELECTED.iter().map(ToString::to_string).collect();
@@ -160,6 +167,7 @@ fn add_idle_pods(lab: &Lab) {
 pub fn a_full_block_overflows_and_no_other_pod_gets_those_ports_after_a_failover(lab: &mut Lab) {
     lab.main_egress_on(2);
     add_idle_pods(lab);
+    keep_udp_flows(lab);
     // The server closes first, so each connection stays in TIME_WAIT.
     for pod in [Pod(1, 'a'), Pod(2, 'a')] {
         let listener = Host::Outside.enter(|| TcpListener::bind("203.0.113.1:0")).expect("a socket");
@@ -208,6 +216,7 @@ pub fn a_full_block_overflows_and_no_other_pod_gets_those_ports_after_a_failover
 
 pub fn exhaustion_names_the_pod(lab: &mut Lab) {
     lab.main_egress_on(2);
+    keep_udp_flows(lab);
     let server = bind_server(V4);
     let passed = send_from_ports(Pod(1, 'a'), &server, 2_000..30_000).len();
     println!("{passed} flows passed");

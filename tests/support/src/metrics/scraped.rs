@@ -24,7 +24,9 @@ pub fn mismatches(answer: &str, sources: &[Source]) -> Vec<String> {
         let odd = own().find(|series| !series.fits(metric) || series.labels.len() != labels);
         wrong.extend(odd.map(|series| format!("the list has other labels than {series:?}")));
         for selector in selectors.iter().filter(|selector| selector.name == name) {
-            if !own().any(|series| selector.labels.iter().all(|label| series.labels.contains(label))) {
+            // A label stands once for each value that the selector allows.
+            let has = |series: &Series, key| selector.labels.iter().any(|it| it.0 == key && series.labels.contains(it));
+            if !own().any(|series| selector.labels.iter().all(|(key, _)| has(series, *key))) {
                 wrong.push(format!("nothing is selected by {selector:?}"));
             }
         }
