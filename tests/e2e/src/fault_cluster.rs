@@ -55,7 +55,7 @@ pub struct FaultCluster {
     /// The directory of all data and logs, which is removed with the cluster.
     _dir: tempfile::TempDir,
     /// The value of `--initial-members`.
-    members: String,
+    pub members: String,
 }
 
 impl FaultCluster {

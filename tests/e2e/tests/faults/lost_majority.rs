@@ -127,7 +127,10 @@ async fn a_group_begins_with_a_snapshot_file() {
     // A replica with the data of another cluster is not added.
     fs::remove_dir_all(&group.replicas[2].data).expect("removes");
     recover(&group.replicas[2].data, &[&from[..], &["--name", "r2"]].concat()).expect(0);
+    // If it knew the others' addresses, it would stop by itself.
+    let members = std::mem::replace(&mut group.members, format!("r2={}", group.replicas[2].address));
     group.start(2);
+    group.members = members;
     eventually("it listens", async || group.status(2).await.ok()).await;
     let at = group.endpoints();
     let refused = group.holdfast(&["member", "add", "r2", "--address", &at[2], "--endpoints", &at[0]]).await.expect(1);
