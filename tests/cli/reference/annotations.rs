@@ -153,7 +153,7 @@ pub const ALL: [Annotation; 21] = [
         name: annotations::DESTINATIONS,
         examples: &["192.0.2.0/24,2001:db8::/32"],
         objects: "Egress",
-        text: "With the [egress gateway](egress-gateway.md#destinations), the CIDRs to which the Egress applies, \
+        text: "With the [egress gateway](../reference/egress-gateway.md#destinations), the CIDRs to which the Egress applies, \
                comma-separated.",
         default: "all destinations",
         fallback: REFUSED,
@@ -170,7 +170,7 @@ pub const ALL: [Annotation; 21] = [
         name: annotations::BALANCE,
         examples: &["spread", "zone"],
         objects: "Egress",
-        text: "[Which of its IPs](egress-gateway.md#several-ips) a Pod uses: `first`, `spread` or `zone`.",
+        text: "[Which of its IPs](../reference/egress-gateway.md#several-ips) a Pod uses: `first`, `spread` or `zone`.",
         default: "`first`",
         fallback: REFUSED,
     },
@@ -178,7 +178,7 @@ pub const ALL: [Annotation; 21] = [
         name: annotations::SOURCE_PORTS,
         examples: &["keep"],
         objects: "Egress",
-        text: "With `keep`, its Pods keep their [source ports](egress-gateway.md#source-ports), as IKE needs.",
+        text: "With `keep`, its Pods keep their [source ports](../reference/egress-gateway.md#source-ports), as IKE needs.",
         default: "`block`",
         fallback: REFUSED,
     },

@@ -105,7 +105,7 @@ conditions:
     status: "False"
     reason: Dropped
     meaning: New connections stop on the Egress Node, or between the Nodes. `IPAssigned` is false too.
-    remedy: Add the [firewall rules](egress-gateway.md#firewalls).
+    remedy: Add the [firewall rules](../reference/egress-gateway.md#firewalls).
   - condition: TrafficPasses
     object: Egress
     status: "False"
@@ -129,7 +129,7 @@ conditions:
     status: "False"
     reason: Filtered
     meaning: New connections stop on their Pods' Node, or a few on the Egress Node.
-    remedy: Unless a NetworkPolicy is meant to deny them, add the [firewall rules](egress-gateway.md#firewalls).
+    remedy: Unless a NetworkPolicy is meant to deny them, add the [firewall rules](../reference/egress-gateway.md#firewalls).
   - condition: TrafficPasses
     object: Egress
     status: "False"
