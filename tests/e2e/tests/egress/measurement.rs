@@ -120,7 +120,9 @@ pub fn the_manuals_iptables_rules_open_a_firewall_that_drops(lab: &mut Lab) {
     lab.objects.expect_fault("walled", "Filtered");
     for node in [Node(1), Node(2)] {
         for program in programs {
-            remedy.iter().for_each(|arguments| _ = node.shell(&format!("{program} {arguments}")));
+            for arguments in &remedy {
+                node.shell(&format!("{program} {arguments}"));
+            }
         }
     }
     for family in [V4, V6] {
