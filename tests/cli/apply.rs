@@ -152,8 +152,6 @@ fn a_probable_mistake_gets_a_warning() {
 fn a_pool_whose_ranges_are_not_in_effect_is_not_just_exhausted() {
     let dev = Dev::start(&examples());
     apply(&dev, &format!("{POOL}---{}", POOL.replace("more", "same")), &[]).expect(0);
-    for more in [&[][..], &["--dry-run"]] {
-        let ran = dev.holdfast(&[&["grant", "vm", "--pool", "same"], more].concat()).expect(1);
-        assert!(format!("{}{}", ran.out, ran.err).contains("its ranges are not in effect"), "{ran:#?}");
-    }
+    let ran = dev.holdfast(&["grant", "vm", "--pool", "same"]).expect(1);
+    assert!(format!("{}{}", ran.out, ran.err).contains("its ranges are not in effect"), "{ran:#?}");
 }

@@ -63,11 +63,11 @@ impl Input {
         Err(Failure::Refused(why))
     }
 
-    /// Plans again for the objects that the source has declared before, on which the blocks on networks depend.
+    /// Plans again for the objects that the source has declared before, so that a mistake releases no block.
     pub fn adapt_to_ledger(&mut self, source: &Source, declared: Vec<ObjectId>) -> Result<(), Failure> {
         let reserved =
             declared.into_iter().filter_map(|id| if let ObjectId::Reservation(id) = id { Some(id) } else { None });
-        let reserved: BTreeSet<_> = reserved.filter(|id| id.network().is_some()).collect();
+        let reserved: BTreeSet<_> = reserved.collect();
         if !reserved.is_empty() {
             let plan = translate::plan_with_existing_reservations(&reserved, &self.objects, source, None)
                 .map_err(|it| self.to_failure(it))?;
