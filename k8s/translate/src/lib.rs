@@ -93,11 +93,14 @@ impl Plan {
         let id = stateful_set::stateful_set_id(&set.metadata);
         let mut annotations =
             namespace.map(|it| &it.metadata.annotations).into_iter().chain([&set.spec.template.metadata.annotations]);
-        let misspelt = annotations.find_map(networks::find_misspelt_key).filter(|_| lookup.reserved.contains(&id));
-        let Some((key, meant)) = misspelt else { return false };
+        let Some((key, meant)) = annotations.find_map(networks::find_misspelt_key) else { return false };
         let on_networks = lookup.reserved.range(id.on_network("")..).take_while(|of| id.includes(of));
-        let declare = |id: &StatefulSetId| (ObjectId::Reservation(id.clone()), uid(object.kind(), &set.metadata));
-        self.declared.extend(on_networks.chain([&id]).map(declare));
+        let known: Vec<_> = on_networks.chain(lookup.reserved.get(&id)).cloned().collect();
+        if known.is_empty() {
+            return false;
+        }
+        let declare = |id| (ObjectId::Reservation(id), uid(object.kind(), &set.metadata));
+        self.declared.extend(known.into_iter().map(declare));
         let text = format!("it is left as it is, because of the annotation {key}: did you mean {meant}?");
         self.warnings.push(Warning { object: object.reference(), reason: EventReason::AnnotationIgnored, text });
         true

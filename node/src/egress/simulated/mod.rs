@@ -1,8 +1,8 @@
 //! Simulated agents that need no kernel state. This API is not stable.
 //!
-//! `cargo xtask bench fleet` runs thousands with [`run`], and the simulation drives a few as a [`Process`].
-//! Each uses the real code to talk to the controller and the witnesses: streams, heartbeats, leases and vouches.
-//! Only nftables, the tunnel and the data plane are simulated.
+//! `cargo xtask bench fleet` runs thousands with [`run_simulated_agent`], and the simulation drives a few as a
+//! [`Process`]. Each uses the real code to talk to the controller and the witnesses: streams, heartbeats, leases and
+//! vouches. Only nftables, the tunnel and the data plane are simulated.
 
 mod plane;
 #[doc(hidden)]
