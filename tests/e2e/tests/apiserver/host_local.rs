@@ -85,16 +85,16 @@ fn exhaust_host_local(config: &Value, directory: &Path) -> BTreeSet<String> {
 }
 
 /// All addresses of the imported pools, as the plugin returns them when the agent answers with one of each family.
-fn exhaust_import(cluster: &LocalCluster, plan: &Plan, directory: &Path) -> BTreeSet<String> {
+fn exhaust_import(plan: &Plan, directory: &Path) -> BTreeSet<String> {
+    let cluster = LocalCluster::start(1, &[]);
     let files = manifests(&json!({"apiVersion": "v1", "kind": "List", "items": plan.pools}).to_string());
-    cluster.holdfast(&["apply", "--prune", "-f", files.path().to_str().expect("text")]).expect(0);
+    cluster.holdfast(&["apply", "-f", files.path().to_str().expect("text")]).expect(0);
     let mut addresses = Vec::new();
     for pool in &plan.pools {
         let (name, subnet) = (pool["metadata"]["name"].as_str().expect("text"), &pool["spec"]["subnetInfo"]);
         for owner in 0.. {
             let ran = cluster.holdfast(&["grant", &format!("{name}-{owner}x"), "--pool", name, "-o", "json"]);
             let Some(address) = ran.json()["results"][0]["granted"][0]["first"].as_str().map(str::to_owned) else {
-                (0..owner).for_each(|it| _ = cluster.holdfast(&["release", &format!("{name}-{it}x")]).expect(0));
                 break;
             };
             addresses.push(
@@ -119,7 +119,7 @@ fn exhaust_import(cluster: &LocalCluster, plan: &Plan, directory: &Path) -> BTre
 
 #[test]
 fn an_imported_network_gives_what_host_local_gave() {
-    let (mut random, cluster) = (StdRng::seed_from_u64(seed()), LocalCluster::start(1, &[]));
+    let mut random = StdRng::seed_from_u64(seed());
     for _ in 0..20 {
         let directory = tempfile::tempdir().expect("a directory");
         let resolv_conf = directory.path().join("resolv.conf");
@@ -134,6 +134,6 @@ fn an_imported_network_gives_what_host_local_gave() {
         assert_eq!(plan.conflicts, [""; 0], "{config}");
         let before = exhaust_host_local(&config, directory.path());
         assert!(!before.is_empty(), "{config}");
-        assert_eq!(exhaust_import(&cluster, &plan, directory.path()), before, "{config}");
+        assert_eq!(exhaust_import(&plan, directory.path()), before, "{config}");
     }
 }

@@ -138,6 +138,7 @@ async fn a_group_begins_with_a_snapshot_file() {
 
     // The file knows no member of the cluster that was restored from it before.
     group.kill(0);
+    group.kill(2);
     fs::remove_dir_all(&data).expect("removes");
     recover(&data, &from).expect(0);
     group.start(0);
