@@ -132,6 +132,7 @@ fn main() -> ExitCode {
         case!(routers::only_ebgp_needs_a_ttl_for_a_distant_peer),
         case!(ports::one_egress_keeps_its_ports),
         case!(ports::a_full_block_overflows_and_no_other_pod_gets_those_ports_after_a_failover),
+        case!(ports::idle_neighbours_do_not_limit_a_pods_connections),
         case!(ports::exhaustion_names_the_pod),
     ];
     lan::main(vec![Suite::new("traffic", traffic), Suite::new("failover", failover), Suite::new("networks", networks)])

@@ -164,10 +164,9 @@ fn add_idle_pods(lab: &Lab) {
     }
 }
 
-pub fn a_full_block_overflows_and_no_other_pod_gets_those_ports_after_a_failover(lab: &mut Lab) {
+pub fn idle_neighbours_do_not_limit_a_pods_connections(lab: &mut Lab) {
     lab.main_egress_on(2);
     add_idle_pods(lab);
-    keep_udp_flows(lab);
     // The server closes first, so each connection stays in TIME_WAIT.
     for pod in [Pod(1, 'a'), Pod(2, 'a')] {
         let listener = Host::Outside.enter(|| TcpListener::bind("203.0.113.1:0")).expect("a socket");
@@ -179,11 +178,18 @@ pub fn a_full_block_overflows_and_no_other_pod_gets_those_ports_after_a_failover
         };
         assert_eq!(pod.enter(|| (0..2_000).take_while(connect).count()), 2_000, "{pod}");
     }
+}
 
+pub fn a_full_block_overflows_and_no_other_pod_gets_those_ports_after_a_failover(lab: &mut Lab) {
+    lab.main_egress_on(2);
+    add_idle_pods(lab);
+    keep_udp_flows(lab);
     let servers = [V4, V6].map(bind_server);
-    let cases = [(V4, 600..630), (V4, 10_000..11_000), (V6, 10_000..12_500)];
+    // Each is just more than a block admits at once.
+    let mut cases: Vec<_> = PODS.iter().flat_map(|pod| [600..630, 10_000..10_300].map(|it| (*pod, V4, it))).collect();
+    cases.push((PODS[1], V6, 10_000..12_100));
     let send_all = || {
-        let all = cases.iter().flat_map(|it| PODS.map(|pod| (pod, it))).flat_map(|(pod, (family, ports))| {
+        let all = cases.iter().flat_map(|&(pod, ref family, ref ports)| {
             // A Node that gets the IP converts the connections of its own Pods just afterwards.
             let send = || send_from_ports(pod, &servers[*family], ports.clone());
             let seen = until(&format!("{pod} sends from {ports:?}"), send, |seen| seen.len() == ports.len());
