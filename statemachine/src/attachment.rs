@@ -78,6 +78,19 @@ pub struct Attach {
     pub namespace_labels: Labels,
 }
 
+/// See [`Action::AttachClaim`](crate::Action::AttachClaim).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AttachClaim {
+    /// The interface, and the pools of its network.
+    pub attach: Attach,
+    /// The IPAMClaim, in the Pod's Namespace.
+    pub claim: Name,
+    /// The claim's UID.
+    pub uid: Name,
+    /// The UID of the other Pod of a live migration, which may keep the addresses: R26.6.
+    pub migration_peer: Option<Name>,
+}
+
 /// See [`Action::Detach`](crate::Action::Detach).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Detach {

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::adopt::Adopt;
-use crate::attachment::{Attach, Decline, DeleteAgent, Detach, PutAgent};
+use crate::attachment::{Attach, AttachClaim, Decline, DeleteAgent, Detach, PutAgent};
 use crate::command::{
     DeleteEgress, DeleteNode, DeletePool, Drain, Extended, Fence, Grant, LosePod, Observe, Pin, PutEgress, PutNode,
     PutPool, PutSettings, RaiseRules, Rebalance, ReleaseGrant, ReleaseReservation, ReleaseRetained, Reserve, Sweep,
@@ -113,6 +113,8 @@ pub enum Action {
     Extended(Extended),
     /// Another host answered a probe for a Pod's address, since cluster version 2.
     Decline(Decline),
+    /// Gives an interface of a Pod's sandbox the addresses of an IPAMClaim, since cluster version 3.
+    AttachClaim(AttachClaim),
     /// Changes nothing. A mock next cluster version introduces it, for the tests of upgrades.
     #[cfg(feature = "next-rules")]
     Remark(crate::next_rules::Remark),
@@ -158,7 +160,9 @@ impl Action {
             Action::Fence(fence) => fence.node.to_string(),
             Action::LosePod(lose) => format!("{}/{}", lose.namespace, lose.name),
             Action::PutAgent(PutAgent { node, .. }) | Action::DeleteAgent(DeleteAgent { node, .. }) => node.to_string(),
-            Action::Attach(Attach { pod, .. }) | Action::Decline(Decline { pod, .. }) => {
+            Action::Attach(Attach { pod, .. })
+            | Action::AttachClaim(AttachClaim { attach: Attach { pod, .. }, .. })
+            | Action::Decline(Decline { pod, .. }) => {
                 format!("{}/{}", pod.namespace, pod.name)
             }
             Action::Detach(detach) => detach.id.node.to_string(),

@@ -76,6 +76,7 @@ impl Holder {
 impl fmt::Display for Holder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Holder::Ordinal { id, .. } if id.claim_name().is_some() => f.write_str(&id.describe_owner()),
             Holder::Ordinal { id, ordinal, .. } => write!(f, "StatefulSet {id} ordinal {ordinal}"),
             Holder::Named { name, .. } => write!(f, "{name}"),
             Holder::Pod { pod, .. } => write!(f, "Pod {}/{}", pod.namespace, pod.name),

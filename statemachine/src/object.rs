@@ -41,6 +41,7 @@ impl fmt::Display for PoolId {
 }
 
 /// A StatefulSet's identity; also that of its reservation. Its reservation on a network is named `SET@NETWORK`: R24.1.
+/// The reservation of an IPAMClaim is named `ipamclaim:NAME`: R26.1.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct StatefulSetId {
     /// Namespace.
@@ -49,7 +50,40 @@ pub struct StatefulSetId {
     pub name: Name,
 }
 
+/// No Kubernetes object has a colon in its name.
+const CLAIM_PREFIX: &str = "ipamclaim:";
+
 impl StatefulSetId {
+    /// The reservation of an IPAMClaim.
+    pub fn for_claim(namespace: &str, claim: &str) -> StatefulSetId {
+        StatefulSetId { namespace: namespace.into(), name: format!("{CLAIM_PREFIX}{claim}").into() }
+    }
+
+    /// The name of the IPAMClaim that has the reservation, if one does.
+    pub fn claim_name(&self) -> Option<&str> {
+        self.name.strip_prefix(CLAIM_PREFIX)
+    }
+
+    /// The kind of the reservation's owner, and its `NAMESPACE/NAME`.
+    pub fn owner_kind_and_name(&self) -> (&'static str, String) {
+        match self.claim_name() {
+            Some(claim) => ("IPAMClaim", format!("{}/{claim}", self.namespace)),
+            None => ("StatefulSet", self.to_string()),
+        }
+    }
+
+    /// `StatefulSet db/pg` or `IPAMClaim vms/web.blue`.
+    pub fn describe_owner(&self) -> String {
+        let (kind, name) = self.owner_kind_and_name();
+        format!("{kind} {name}")
+    }
+
+    /// `ordinal 2 of StatefulSet db/pg`, or the IPAMClaim, which has only one.
+    pub fn describe_ordinal(&self, ordinal: u32) -> String {
+        let owner = self.describe_owner();
+        if self.claim_name().is_some() { owner } else { format!("ordinal {ordinal} of {owner}") }
+    }
+
     /// The name of the StatefulSet, without a network.
     pub fn set_name(&self) -> &str {
         self.name.split_once('@').map_or(&self.name, |(set, _)| set)

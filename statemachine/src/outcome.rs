@@ -317,7 +317,7 @@ pub enum Rejection {
     #[error("{0}")]
     Barred(Barred),
     /// An ordinal is not spare, so its addresses are not freed: R6.23.
-    #[error("ordinal {ordinal} of StatefulSet {id} {why}")]
+    #[error("{} {why}", .id.describe_ordinal(*.ordinal))]
     StillNeeded {
         /// The reservation.
         id: StatefulSetId,
@@ -360,7 +360,7 @@ pub enum Rejection {
         pod: PodRef,
     },
     /// The Pod's ordinal has no address yet: R21.13.
-    #[error("ordinal {ordinal} of StatefulSet {id} has no address yet{}", format_reasons(.waiting))]
+    #[error("{} has no address yet{}", .id.describe_ordinal(*.ordinal), format_reasons(.waiting))]
     Unreserved {
         /// The reservation.
         id: StatefulSetId,

@@ -41,6 +41,16 @@ pub fn prefers_zoned_nodes(in_force: Rules) -> bool {
     in_force >= 3
 }
 
+/// From cluster version 3 on, Pods can use the addresses of an IPAMClaim: R26.3.
+pub fn supports_ipam_claims(in_force: Rules) -> bool {
+    in_force >= 3
+}
+
+/// From cluster version 3 on, no leader mistakes the Egress of a Cilium policy for that of a deleted object.
+pub fn supports_cilium_policies(in_force: Rules) -> bool {
+    in_force >= 3
+}
+
 /// From version 2 on, a StatefulSet has a reservation for each network, and its ordinals take over the addresses that
 /// their first Pods have: R24.1 to R24.8.
 pub fn reserves_by_network(in_force: Rules) -> bool {
@@ -151,6 +161,7 @@ impl Action {
             Action::Extended(Extended::Node { .. }) => ("PutNode", 2),
             Action::Extended(Extended::ZonalEgress(_)) => ("PutEgress", 2),
             Action::Decline(_) => ("Decline", 2),
+            Action::AttachClaim(_) => ("AttachClaim", 3),
             #[cfg(feature = "next-rules")]
             Action::Remark(_) => ("Remark", 4),
         }

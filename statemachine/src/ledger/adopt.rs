@@ -69,6 +69,7 @@ impl Ledger {
             | Action::Extended(Extended::ZonalEgress(_))
             | Action::ReleaseRetained(_)
             | Action::Attach(_)
+            | Action::AttachClaim(_)
                 if self.is_adopting() =>
             {
                 return Err(Rejection::NotAdopted);
@@ -97,9 +98,11 @@ impl Ledger {
             Action::Grant(Grant { owner: Owner::Named { .. }, .. }) => {
                 ("a Grant to a named owner", "antrea-controller drops every entry that no Pod or StatefulSet owns")
             }
-            Action::PutAgent(_) | Action::DeleteAgent(_) | Action::Attach(_) | Action::Detach(_) => {
-                ("holdfast-ipam", "antrea-agent allocates Pod IPs")
-            }
+            Action::PutAgent(_)
+            | Action::DeleteAgent(_)
+            | Action::Attach(_)
+            | Action::AttachClaim(_)
+            | Action::Detach(_) => ("holdfast-ipam", "antrea-agent allocates Pod IPs"),
             Action::Decline(_) => ("holdfast-announce", "antrea-agent allocates Pod IPs"),
             Action::PutSessions(_) | Action::PutWitnesses(_) | Action::PutExclusions(_) => {
                 ("the Egress gateway", "antrea-agent hosts the egress IPs")

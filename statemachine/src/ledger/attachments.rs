@@ -46,6 +46,36 @@ fn in_use_rejection(address: IpAddr, by: &AttachmentId, row: &AttachmentRow) -> 
 impl Ledger {
     /// R21.7 to R21.16
     pub(super) fn attach(&mut self, source: &Source, attach: &Attach) -> Result<Outcome, Rejection> {
+        self.record_attachment(attach, |ledger| {
+            let addresses = ledger.allocate_for_attachment(source, attach)?;
+            // A rejection rolls back the whole command.
+            addresses.iter().try_for_each(|it| ledger.check_no_other_user(attach, it.address, |_, _| false))?;
+            Ok(addresses)
+        })
+    }
+
+    /// R21.1, R21.15. `may_share` allows an attachment of another Pod.
+    pub(super) fn check_no_other_user(
+        &self,
+        Attach { id, pod, .. }: &Attach,
+        address: IpAddr,
+        may_share: impl Fn(&AttachmentId, &AttachmentRow) -> bool,
+    ) -> Result<(), Rejection> {
+        let is_conflict = |(other, row): &(&AttachmentId, &AttachmentRow)| {
+            (&other.node, &other.interface, &row.pod.uid) != (&id.node, &id.interface, &pod.uid)
+                && !may_share(other, row)
+        };
+        self.attachments_of(address)
+            .find(is_conflict)
+            .map_or(Ok(()), |(by, row)| Err(in_use_rejection(address, by, row)))
+    }
+
+    /// R21.7 to R21.10, R21.16. `choose_addresses` is for an attachment without a predecessor.
+    pub(super) fn record_attachment(
+        &mut self,
+        attach: &Attach,
+        choose_addresses: impl FnOnce(&mut Ledger) -> Result<Vec<InterfaceAddress>, Rejection>,
+    ) -> Result<Outcome, Rejection> {
         check_attach(attach)?;
         let Attach { id, boot, pod, network, sandbox, .. } = attach.clone();
         let agent = self.require_agent(&id.node, &boot)?;
@@ -64,18 +94,11 @@ impl Ledger {
         let predecessor = here().find(|(other, row)| other.interface == id.interface && is_alike(row));
         let addresses = match predecessor.map(|(_, row)| row.addresses.clone()) {
             Some(addresses) => addresses,
-            None => self.allocate_for_attachment(source, attach)?,
+            None => choose_addresses(self)?,
         };
         let pod = PodRef { container_id: None, interface: None, ..pod };
         let mut stamp = Stamp::default();
         for &InterfaceAddress { address, .. } in &addresses {
-            // R21.1. A rejection rolls back the whole command.
-            let is_another = |(other, row): &(&AttachmentId, &AttachmentRow)| {
-                (&other.node, &other.interface, &row.pod.uid) != (&id.node, &id.interface, &pod.uid)
-            };
-            if let Some((other, row)) = self.attachments_of(address).find(is_another) {
-                return Err(in_use_rejection(address, other, row));
-            }
             stamp = self.emit(Event::Attached { address, id: id.clone(), pod: pod.clone() });
         }
         self.put(id, AttachmentRow { pod, network, boot, sandbox, addresses, stamp });
@@ -88,10 +111,7 @@ impl Ledger {
         source: &Source,
         attach: &Attach,
     ) -> Result<Vec<InterfaceAddress>, Rejection> {
-        if attach.pools.is_empty() {
-            return Err(malformed("pools", "", "at least one pool"));
-        }
-        let mut pools = self.resolve_pools(PoolKind::IpPool, &attach.pools)?;
+        let mut pools = self.resolve_attachment_pools(attach)?;
         if let Some(pod) = self.find_same_name_pod(&attach.pod) {
             return Err(Rejection::OtherPod { pod });
         }
@@ -123,6 +143,14 @@ impl Ledger {
         addresses.extend(new.granted.iter().map(|granted| granted.first));
         addresses.sort_unstable();
         addresses.into_iter().map(|address| self.to_interface_address(address)).collect()
+    }
+
+    /// R21.11
+    pub(super) fn resolve_attachment_pools(&self, attach: &Attach) -> Result<Vec<PoolId>, Rejection> {
+        if attach.pools.is_empty() {
+            return Err(malformed("pools", "", "at least one pool"));
+        }
+        self.resolve_pools(PoolKind::IpPool, &attach.pools)
     }
 
     /// A Pod of the same name and another UID that is bound, or else that holds an address.
@@ -179,7 +207,7 @@ impl Ledger {
     }
 
     /// Adds the subnet of its IPPool to a held address.
-    fn to_interface_address(&self, address: IpAddr) -> Result<InterfaceAddress, Rejection> {
+    pub(super) fn to_interface_address(&self, address: IpAddr) -> Result<InterfaceAddress, Rejection> {
         let pool = &self.tables().grants().get(&address).expect("the Pod holds it").pool;
         let subnet = self.tables().pools().get(pool).and_then(|row| row.wanted.subnet.clone());
         let subnet = subnet.ok_or_else(|| unknown(pool.kind.name(), &pool.name))?;

@@ -11,13 +11,13 @@ use std::ops::Bound;
 use super::Ledger;
 use super::derived::Deadline;
 use super::derived::holders::OwnerKey;
-use crate::attachment::AttachmentId;
+use crate::attachment::{AttachmentId, AttachmentRow};
 use crate::command::{Kubelet, Retention};
 use crate::free_space::FreeSpace;
 use crate::holder::Holder;
 use crate::object::StatefulSetId;
 use crate::row::{AdoptionRow, EgressItemRow, PlacementRow};
-use crate::{Family, Key, Name};
+use crate::{Family, Key, Name, rules};
 
 /// The highest address.
 const LAST: IpAddr =
@@ -159,11 +159,8 @@ impl Ledger {
             return Some(Violation { invariant: "an attachment has an address, and at most one of a family", what });
         }
         for address in row.addresses.iter().map(|one| one.address) {
-            // If every attachment of an address agrees with the first one, they all agree with each other.
-            if let Some((first, theirs)) = self.attachments_of(address).next()
-                && (&first.node, &first.interface, &theirs.pod.uid) != (&id.node, &id.interface, &row.pod.uid)
-            {
-                let what = format!("{address} is on {first} and on {id}");
+            if let Some((other, _)) = self.find_illegal_sharer(address, id, row) {
+                let what = format!("{address} is on {other} and on {id}");
                 return Some(Violation { invariant: "an address is on one interface of one Pod", what });
             }
             let is_kept = self.tables().cooling().get(&address).is_some_and(|row| row.until.is_none());
@@ -173,6 +170,28 @@ impl Ledger {
             }
         }
         None
+    }
+
+    /// Another Pod's or interface's attachment of an address, unless the two are a live migration: R21.1, R26.6.
+    fn find_illegal_sharer(
+        &self,
+        address: IpAddr,
+        id: &AttachmentId,
+        row: &AttachmentRow,
+    ) -> Option<(&AttachmentId, &AttachmentRow)> {
+        let user =
+            |id: &AttachmentId, row: &AttachmentRow| (id.node.clone(), id.interface.clone(), row.pod.uid.clone());
+        let mut others = self.attachments_of(address).filter(|(other, theirs)| user(other, theirs) != user(id, row));
+        let (first, theirs) = others.next()?;
+        let may_be_migration = rules::supports_ipam_claims(self.tables().clock().rules)
+            && first.node != id.node
+            && theirs.pod.uid != row.pod.uid
+            && theirs.pod.namespace == row.pod.namespace;
+        if may_be_migration {
+            others.find(|(id, row)| user(id, row) != user(first, theirs))
+        } else {
+            Some((first, theirs))
+        }
     }
 
     /// `used + free = total`, counted from rows.

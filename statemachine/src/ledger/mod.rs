@@ -23,6 +23,7 @@ mod exclusions;
 mod grants;
 mod holding;
 mod identities;
+mod ipam_claims;
 mod lost;
 mod networks;
 mod nodes;
@@ -321,6 +322,7 @@ impl Ledger {
             Action::PutAgent(put) => self.put_agent(put),
             Action::DeleteAgent(delete) => self.delete_agent(delete),
             Action::Attach(attach) => self.attach(source, attach),
+            Action::AttachClaim(attach) => self.attach_claim(attach),
             Action::Detach(detach) => self.detach(detach),
             Action::PutSessions(put) => self.put_sessions(put),
             Action::PutWitnesses(put) => self.put_witnesses(put),

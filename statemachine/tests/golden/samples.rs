@@ -6,7 +6,8 @@ use std::net::IpAddr;
 
 use holdfast_statemachine::adopt::{Adopt, AdoptItem, AdoptedBy, Conflict, ConflictReason, Mode};
 use holdfast_statemachine::attachment::{
-    AgentRow, Attach, AttachmentId, AttachmentRow, Decline, DeleteAgent, Detach, InterfaceAddress, PutAgent,
+    AgentRow, Attach, AttachClaim, AttachmentId, AttachmentRow, Decline, DeleteAgent, Detach, InterfaceAddress,
+    PutAgent,
 };
 use holdfast_statemachine::change::{Cause, Change, Event, MoveReason};
 use holdfast_statemachine::command::{
@@ -55,7 +56,7 @@ variants!(ACTIONS, Action: Action::PutPool(..), Action::DeletePool(..), Action::
     Action::Observe(..), Action::Adopt(..), Action::RaiseRules(..), Action::Fence(..), Action::LosePod(..),
     Action::ReleaseRetained(..), Action::PutAgent(..), Action::DeleteAgent(..), Action::Attach(..), Action::Detach(..),
     Action::PutSessions(..), Action::PutWitnesses(..), Action::PutExclusions(..),
-    Action::Extended(..), Action::Decline(..));
+    Action::Extended(..), Action::Decline(..), Action::AttachClaim(..));
 variants!(EVENTS, Event: Event::Put(..), Event::Deleted(..), Event::Waits { .. }, Event::Met { .. },
     Event::Granted { .. }, Event::Transferred { .. }, Event::Released { .. }, Event::Bound { .. },
     Event::Unbound { .. }, Event::Retained { .. }, Event::Cooled { .. }, Event::Placed { .. },
@@ -496,16 +497,7 @@ fn later_actions() -> Vec<Action> {
         Action::ReleaseRetained(ReleaseRetained { id: set(), ordinal: Some(1) }),
         Action::PutAgent(PutAgent { node: n("node-1"), machine: n("m1"), boot: n("b1") }),
         Action::DeleteAgent(DeleteAgent { node: n("node-1"), boot: n("b1") }),
-        Action::Attach(Attach {
-            id: attachment(),
-            boot: n("b1"),
-            pod: pod(),
-            network: n("net"),
-            sandbox: n("/run/netns/c1"),
-            pools: vec![n("blue"), n("blue6")],
-            addresses: vec![v4(), v6()],
-            namespace_labels: labels(),
-        }),
+        Action::Attach(attach()),
         Action::Detach(Detach { id: attachment(), boot: n("b1") }),
         Action::PutSessions(PutSessions {
             liveness: Liveness::Both,
@@ -536,7 +528,26 @@ fn later_actions() -> Vec<Action> {
             rest: n("{}"),
         })),
         Action::Decline(Decline { node: n("node-1"), pod: pod(), address: v4(), mac: n("02:00:00:00:00:01") }),
+        Action::AttachClaim(AttachClaim {
+            attach: attach(),
+            claim: n("vm.blue"),
+            uid: n("u"),
+            migration_peer: Some(n("p")),
+        }),
     ]
+}
+
+fn attach() -> Attach {
+    Attach {
+        id: attachment(),
+        boot: n("b1"),
+        pod: pod(),
+        network: n("net"),
+        sandbox: n("/run/netns/c1"),
+        pools: vec![n("blue"), n("blue6")],
+        addresses: vec![v4(), v6()],
+        namespace_labels: labels(),
+    }
 }
 
 fn adopt_items() -> Vec<AdoptItem> {

@@ -315,16 +315,21 @@ fn closed_addresses_go_to_their_former_holders(before: &Rows, entry: &Entry, cha
     Ok(())
 }
 
-/// An address is on one interface of one Pod on one Node: R21.1. If it is freed, it is kept for exactly as long as it
-/// has attachments or lost Pods: R21.20.
+/// An address is on one interface of one Pod on one Node: R21.1. Only two Pods of a VM, on two Nodes, may share one:
+/// R26.6. If it is freed, it is kept for exactly as long as it has attachments or lost Pods: R21.20.
 fn attached_addresses_are_exclusive(rows: &Rows) -> Held {
     let mut users = BTreeMap::new();
     for (key, row) in rows {
         let (Key::Attachment(id), Row::Attachment(row)) = (key, row) else { continue };
-        let user = (&id.node, &row.pod.uid, &id.interface);
+        let user = (&id.node, &row.pod.uid, &id.interface, row.pod.name.starts_with("launcher-"));
         for address in row.addresses.iter().map(|one| one.address) {
-            let first = *users.entry(address).or_insert(user);
-            prop_assert_eq!(first, user, "{} is in use twice", address);
+            let all: &mut BTreeSet<_> = users.entry(address).or_default();
+            all.insert(user);
+            match Vec::from_iter(all.iter())[..] {
+                [_] => {}
+                [one, other] if one.0 != other.0 && one.1 != other.1 && (one.3 || other.3) => {}
+                _ => prop_assert!(false, "{address} is in use by {all:?}"),
+            }
             let is_kept = matches!(rows.get(&Key::Cooling(address)), Some(Row::Cooling(row)) if row.until.is_none());
             prop_assert!(is_kept || rows.contains_key(&Key::Grant(address)), "{address} is on {id}, and free");
         }

@@ -232,6 +232,7 @@ fn changes_nothing_again(command: &Command) -> bool {
             | Action::PutExclusions(_)
             | Action::Extended(_)
             | Action::Attach(_)
+            | Action::AttachClaim(_)
             | Action::Detach(_)
             | Action::Adopt(Adopt::Begin { .. } | Adopt::End)
     )
@@ -259,6 +260,8 @@ fn reached(steps: &[Step]) -> BTreeSet<&'static str> {
                 Some(_) => "granted",
                 None => "kept",
             });
+            let mut users = ledger.attachments_of(row.addresses[0].address);
+            cases.extend(users.any(|(_, other)| other.pod.uid != row.pod.uid).then_some("migrating"));
             let siblings = tables.attachments_on(&id.node).filter(|(other, of)| *other != id && of.pod == row.pod);
             cases.extend(siblings.map(|(other, _)| if other.interface == id.interface { "anew" } else { "second" }));
         }
@@ -278,7 +281,9 @@ fn histories_reach_lost_pods_attachments_and_sessions() {
     }
     let states =
         ["lost", "abandoned", "reserved", "granted", "kept", "anew", "second", "failover", "excluded", "witnesses"];
-    for case in states.into_iter().chain(["InUse", "Detached", "OtherPod", "Unreserved", "NoAgent", "NotYet"]) {
+    for case in
+        states.into_iter().chain(["migrating", "InUse", "Detached", "OtherPod", "Unreserved", "NoAgent", "NotYet"])
+    {
         assert!(counts.get(case).is_some_and(|count| *count >= 3), "too few histories reach {case}: {counts:?}");
     }
 }

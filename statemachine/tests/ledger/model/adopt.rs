@@ -52,6 +52,7 @@ impl Model {
                 | Action::Extended(Extended::ZonalEgress(_))
                 | Action::ReleaseRetained(_)
                 | Action::Attach(_)
+                | Action::AttachClaim(_)
         );
         if self.adopting() && chooses {
             return Err(Rejection::NotAdopted);
@@ -75,9 +76,11 @@ impl Model {
                 put.policy.is_some_and(|policy| policy != self.settings().policy).then_some("another policy")
             }
             Action::Grant(Grant { owner: Owner::Named { .. }, .. }) => Some("a Grant to a named owner"),
-            Action::PutAgent(_) | Action::DeleteAgent(_) | Action::Attach(_) | Action::Detach(_) => {
-                Some("holdfast-ipam")
-            }
+            Action::PutAgent(_)
+            | Action::DeleteAgent(_)
+            | Action::Attach(_)
+            | Action::AttachClaim(_)
+            | Action::Detach(_) => Some("holdfast-ipam"),
             Action::Decline(_) => Some("holdfast-announce"),
             Action::PutSessions(_) | Action::PutWitnesses(_) | Action::PutExclusions(_) => Some("the Egress gateway"),
             _ => None,

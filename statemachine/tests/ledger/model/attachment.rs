@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use holdfast_statemachine::attachment::{
-    AgentRow, Attach, AttachmentId, AttachmentRow, DeleteAgent, Detach, InterfaceAddress, PutAgent,
+    AgentRow, Attach, AttachClaim, AttachmentId, AttachmentRow, DeleteAgent, Detach, InterfaceAddress, PutAgent,
 };
 use holdfast_statemachine::command::{Grant, Kubelet, Owner, PodOwner, StatefulSetId};
 use holdfast_statemachine::row::{Holder, PodRef, Stamp};
@@ -101,8 +101,13 @@ impl Model {
         }
     }
 
-    /// R21.1, R21.7 to R21.10, R21.15, R21.16
-    pub(super) fn attach(&mut self, source: &Source, attach: &Attach) -> Verdict {
+    /// R21.1, R21.7 to R21.10, R21.15, R21.16, R26.6
+    pub(super) fn attach(
+        &mut self,
+        attach: &Attach,
+        peer: Option<&Name>,
+        choose: impl FnOnce(&mut Model) -> Result<Vec<InterfaceAddress>, Rejection>,
+    ) -> Verdict {
         let id = &attach.id;
         check_attach(attach)?;
         self.check_agent(&id.node, &attach.boot)?;
@@ -118,13 +123,23 @@ impl Model {
         if self.count_attachments(&id.node) >= 4_096 {
             return Err(malformed("node"));
         }
-        let (own, others): (Vec<_>, Vec<_>) = self.attachments.clone().into_iter().partition(|(other, row)| {
+        let (own, mut others): (Vec<_>, Vec<_>) = self.attachments.clone().into_iter().partition(|(other, row)| {
             other.node == id.node && other.interface == id.interface && row.pod.uid == attach.pod.uid
         });
         let addresses = match own.into_iter().find(|(_, row)| row.network == attach.network) {
-            Some((_, predecessor)) => predecessor.addresses,
-            None => self.addresses_to_attach(source, attach)?,
+            Some((_, predecessor)) => {
+                others.clear();
+                predecessor.addresses
+            }
+            None => choose(self)?,
         };
+        others.retain(|(other, row)| {
+            peer != Some(&row.pod.uid)
+                || row.pod.uid == attach.pod.uid
+                || other.node == id.node
+                || row.pod.namespace != attach.pod.namespace
+                || row.network != attach.network
+        });
         for one in &addresses {
             if let Some((by, row)) = others.iter().find(|(_, row)| has(row, one.address)) {
                 return Err(Rejection::InUse { address: one.address, by: by.clone(), pod: row.pod.clone() });
@@ -149,8 +164,38 @@ impl Model {
         self.held_by_pod(&of.namespace, &of.name).into_iter().map(with_pod).collect()
     }
 
-    /// R21.11
-    fn pools_to_attach(&self, attach: &Attach) -> Result<Vec<PoolId>, Rejection> {
+    /// R26.1, R26.4, R26.5
+    pub(super) fn claimed_addresses(&self, command: &AttachClaim) -> Result<Vec<InterfaceAddress>, Rejection> {
+        let (attach, pools) = (&command.attach, self.known_pools(&command.attach)?);
+        let id = StatefulSetId {
+            namespace: attach.pod.namespace.clone(),
+            name: format!("ipamclaim:{}", command.claim).into(),
+        };
+        let row = self.reservations.get(&id).filter(|row| row.uid == command.uid);
+        let row = row.ok_or_else(|| unknown("IPAMClaim", &command.claim))?;
+        let mut found = Vec::new();
+        for family in Family::ALL.into_iter().filter(|family| pools.iter().any(|pool| self.family(pool) == *family)) {
+            let waiting = row.waiting.clone().map(|(_, waiting)| waiting).unwrap_or_default();
+            let address =
+                self.current(&id, 0, family).ok_or(Rejection::Unreserved { id: id.clone(), ordinal: 0, waiting })?;
+            if !pools.iter().any(|pool| self.gives(pool, address)) {
+                return Err(Rejection::AddressOutside { address, pools });
+            }
+            found.push(address);
+        }
+        if attach.addresses.iter().any(|address| !found.contains(address)) {
+            let row = self.grants[&found[0]].clone();
+            return Err(Rejection::OwnerHolds { owner: row.holder, address: found[0], pool: row.pool });
+        }
+        Ok(found.into_iter().map(|address| self.with_subnet(address)).collect())
+    }
+
+    fn with_subnet(&self, address: IpAddr) -> InterfaceAddress {
+        let subnet = self.pools[&self.pool_of(address)].wanted.subnet.clone().expect("an IPPool has one");
+        InterfaceAddress { address, prefix_length: subnet.prefix_length, gateway: subnet.gateway }
+    }
+
+    fn known_pools(&self, attach: &Attach) -> Result<Vec<PoolId>, Rejection> {
         let pools: Vec<PoolId> = attach.pools.iter().map(ip_pool).collect();
         if pools.is_empty() {
             return Err(malformed("pools"));
@@ -158,6 +203,12 @@ impl Model {
         if let Some(pool) = pools.iter().find(|pool| !self.pools.contains_key(*pool)) {
             return Err(unknown("IPPool", &pool.name));
         }
+        Ok(pools)
+    }
+
+    /// R21.11
+    fn pools_to_attach(&self, attach: &Attach) -> Result<Vec<PoolId>, Rejection> {
+        let pools = self.known_pools(attach)?;
         let bound = self.ordinals.values().filter_map(|row| row.pod.clone()).map(|bound| bound.pod);
         let holding = self.held_under_name(&attach.pod).into_iter().map(|(_, pod)| pod);
         for pod in bound.chain(holding) {
@@ -174,7 +225,11 @@ impl Model {
     }
 
     /// R21.12, R21.14
-    fn addresses_to_attach(&mut self, source: &Source, attach: &Attach) -> Result<Vec<InterfaceAddress>, Rejection> {
+    pub(super) fn addresses_to_attach(
+        &mut self,
+        source: &Source,
+        attach: &Attach,
+    ) -> Result<Vec<InterfaceAddress>, Rejection> {
         let named = self.pools_to_attach(attach)?;
         let (mut found, mut lacking, mut asked) = (Vec::<IpAddr>::new(), Vec::<PoolId>::new(), Vec::<IpAddr>::new());
         for family in Family::ALL {
@@ -208,11 +263,7 @@ impl Model {
         self.grant_new(&holder, &grant, &lacking)?;
         found.extend(self.grants.keys().filter(|address| !before.contains_key(*address)));
         found.sort_unstable();
-        let with_subnet = |address: IpAddr| {
-            let subnet = self.pools[&self.pool_of(address)].wanted.subnet.clone().expect("an IPPool has one");
-            InterfaceAddress { address, prefix_length: subnet.prefix_length, gateway: subnet.gateway }
-        };
-        Ok(found.into_iter().map(with_subnet).collect())
+        Ok(found.into_iter().map(|address| self.with_subnet(address)).collect())
     }
 
     /// The addresses that the Pod has already and that count, in order: R21.12.

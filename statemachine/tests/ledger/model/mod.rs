@@ -298,7 +298,10 @@ impl Model {
             Action::LosePod(lose) => self.lose_pod(lose),
             Action::PutAgent(put) => self.put_agent(put),
             Action::DeleteAgent(delete) => self.delete_agent(delete),
-            Action::Attach(attach) => self.attach(source, attach),
+            Action::Attach(attach) => self.attach(attach, None, |model| model.addresses_to_attach(source, attach)),
+            Action::AttachClaim(it) => {
+                self.attach(&it.attach, it.migration_peer.as_ref(), |model| model.claimed_addresses(it))
+            }
             Action::Detach(detach) => self.detach(detach),
             Action::PutSessions(put) => self.put_sessions(put),
             Action::PutWitnesses(put) => self.put_witnesses(put),
@@ -310,7 +313,7 @@ impl Model {
         }
     }
 
-    /// R23.11
+    /// R23.11, R26.3
     fn refuse_below_version(&self, action: &Action) -> Result<(), Rejection> {
         let what = match action {
             Action::PutWitnesses(_) => "PutWitnesses",
@@ -319,10 +322,12 @@ impl Model {
             Action::Extended(Extended::Node { .. }) => "PutNode with addresses",
             Action::Extended(Extended::ZonalEgress(_)) => "PutEgress with zones",
             Action::Decline(_) => "Decline",
+            Action::AttachClaim(_) => "AttachClaim",
             _ => return Ok(()),
         };
-        if self.clock.rules < 2 {
-            return Err(Rejection::NotYet { what: what.into(), needs: 2, in_force: self.clock.rules });
+        let needs = if what == "AttachClaim" { 3 } else { 2 };
+        if self.clock.rules < needs {
+            return Err(Rejection::NotYet { what: what.into(), needs, in_force: self.clock.rules });
         }
         Ok(())
     }

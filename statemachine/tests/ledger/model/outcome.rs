@@ -79,6 +79,9 @@ pub fn cause(command: &Command) -> Cause {
         Action::LosePod(lose) => ("LosePod", format!("{}/{}", lose.namespace, lose.name).into()),
         Action::PutAgent(put) => ("PutAgent", put.node.clone()),
         Action::DeleteAgent(delete) => ("DeleteAgent", delete.node.clone()),
+        Action::AttachClaim(it) => {
+            ("AttachClaim", format!("{}/{}", it.attach.pod.namespace, it.attach.pod.name).into())
+        }
         Action::Attach(attach) => ("Attach", format!("{}/{}", attach.pod.namespace, attach.pod.name).into()),
         Action::Detach(detach) => ("Detach", detach.id.node.clone()),
     };

@@ -9,6 +9,7 @@ mod conflicts;
 mod exchange;
 mod exclusions;
 mod grants;
+mod ipam_claims;
 mod lost;
 mod names;
 mod networks;

@@ -3,10 +3,10 @@
 //! Agents run on `node3` and `node4` alone. Pods are mostly lost on the other Nodes, where R19.13 does not apply.
 
 use holdfast_statemachine::adopt::{Adopt, AdoptItem, AdoptedBy};
-use holdfast_statemachine::attachment::{Attach, DeleteAgent, PutAgent};
+use holdfast_statemachine::attachment::{Attach, AttachClaim, DeleteAgent, PutAgent};
 use holdfast_statemachine::command::{
-    DeleteNode, Fence, Grant, Kubelet, Owner, OwnerRef, PodOwner, PutNode, PutPool, ReleaseGrant, Reserve, ReserveSpec,
-    Retention,
+    DeleteNode, Fence, Grant, Kubelet, Owner, OwnerRef, PodOwner, PutNode, PutPool, ReleaseGrant, ReleaseReservation,
+    Reserve, ReserveSpec, Retention,
 };
 use holdfast_statemachine::{Action, Name, PoolKind};
 use proptest::collection::vec;
@@ -134,11 +134,42 @@ fn joins(n: u32, generation: u32) -> BoxedStrategy<Vec<Action>> {
         .boxed()
 }
 
+/// The Pods of a VM start, migrate and stop in any order, while its IPAMClaim comes and goes.
+fn virtual_machine() -> BoxedStrategy<Vec<Action>> {
+    let id = set("ipamclaim:vm");
+    let declare = (pools(), mostly("u1", "u2")).prop_map(|(pools, uid)| {
+        Action::Reserve(Reserve { id: set("ipamclaim:vm"), uid, spec: ReserveSpec { pools, ..spec(1, &[]) } })
+    });
+    let launcher = || {
+        (0..3_u32, 1..3_u32).prop_flat_map(|(n, generation)| {
+            attach_of(n, generation).prop_map(move |mut it| {
+                (it.pod.name, it.pod.uid) = (format!("launcher-{n}").into(), format!("l{n}").into());
+                it.id.container = format!("l{}", it.id.container).into();
+                it
+            })
+        })
+    };
+    let peer = option::weighted(0.8, one_of(&["l0", "l1", "l2"]));
+    let start = (launcher(), mostly("vm", "other"), mostly("u1", "u2"), peer).prop_map(
+        |(attach, claim, uid, migration_peer)| Action::AttachClaim(AttachClaim { attach, claim, uid, migration_peer }),
+    );
+    let turn = prop_oneof![
+        12 => start,
+        3 => launcher().prop_map(|sandbox| detach(&sandbox)),
+        1 => launcher().prop_map(Action::Attach),
+        1 => Just(Action::ReleaseReservation(ReleaseReservation { id, uid: name("u1") })),
+    ];
+    (prop_oneof![6 => Just(3), 1 => Just(2)], declare, vec(turn, 2..10))
+        .prop_map(|(version, declare, turns)| [vec![raise_rules(version), declare], turns].concat())
+        .boxed()
+}
+
 /// Pods come and go on two Nodes with agents, while their StatefulSet, their pools and the Nodes change.
 pub fn sandboxes(batch: usize) -> BoxedStrategy<Vec<Step>> {
     let episode = prop_oneof![
         9 => (0..4_u32, 1..3_u32).prop_flat_map(|(n, generation)| life(n, generation)),
         5 => (0..3_u32, 1..3_u32).prop_flat_map(|(n, generation)| joins(n, generation)),
+        4 => virtual_machine(),
         3 => node_trouble(),
         2 => (0..4_u32, pools()).prop_map(|(replicas, pools)| vec![scale(replicas, pools)]),
         4 => vec(prop_oneof![of_agent(), put_pool(), grant_pod(), action()], 1..3),
