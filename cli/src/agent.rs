@@ -103,6 +103,9 @@ struct GatewayArgs {
     /// Host egress IPs, and route and SNAT the traffic of selected Pods
     #[arg(long, env = "HOLDFAST_AGENT_GATEWAY")]
     egress_gateway: bool,
+    /// Only host egress IPs, for Cilium's egress gateway: no tunnel, SNAT, policy routing or witnesses. Experimental
+    #[arg(long, env = "HOLDFAST_EGRESS_CILIUM", requires = "egress_gateway")]
+    egress_cilium: bool,
     /// Remove the gateway's nftables tables, routing rules, routes, IPs and tunnel from this Node, and exit
     #[arg(long)]
     cleanup: bool,
@@ -169,6 +172,7 @@ struct GatewayArgs {
 impl GatewayArgs {
     fn into_options(self) -> Option<GatewayOptions> {
         self.egress_gateway.then_some(GatewayOptions {
+            is_cilium_mode: self.egress_cilium,
             interface: self.egress_interface,
             route_link: self.egress_route_link,
             except: self.egress_except,

@@ -53,6 +53,8 @@ agent:
   ipam: true
   # Host egress IPs and SNAT to them. If your CNI has its own IPAM, set `ipam: false`. See docs/egress-gateway.md.
   egressGateway: false
+  # With egressGateway: only host the IPs, and let Cilium's egress gateway forward. Experimental. See docs/cilium.md.
+  egressCilium: false
   # The interface on which the Nodes' own BGP daemon finds routed egress IPs, such as egress0. See docs/bgp.md.
   egressRouteLink: ""
   # Options of `holdfast agent` as environment variables, such as HOLDFAST_UNKNOWN_PODS: drop

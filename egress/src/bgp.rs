@@ -165,7 +165,7 @@ fn is_established(peer: &v1::BgpPeerStatus) -> bool {
 fn describe_fault(peer: &v1::BgpPeerStatus) -> Option<String> {
     let v1::BgpPeerStatus { address, asn, state, error, .. } = peer;
     let colon = if error.is_empty() { "" } else { ": " };
-    let fault = if peer.lacks_restart_helper {
+    let fault = if peer.has_no_restart_helper {
         "is no graceful restart helper, so egress IPs move away whenever the agent restarts".to_owned()
     } else if peer.is_router_restarting {
         "is restarting gracefully, and keeps its routes".to_owned()

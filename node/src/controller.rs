@@ -93,6 +93,7 @@ pub struct Controller {
 pub struct Attached {
     pub addresses: Vec<Address>,
     pub pod_uid: String,
+    pub is_migration_target: bool,
 }
 
 impl Controller {
@@ -150,7 +151,8 @@ impl Controller {
         let addresses = parse_addresses(&answer.addresses)
             .ok_or_else(|| ControllerError::Unreachable(format!("invalid response: {answer:?}")))?;
         // An older leader sends no UID, and accepts no request without one.
-        Ok(Attached { addresses, pod_uid: if add.pod.uid.is_empty() { answer.pod_uid } else { add.pod.uid.clone() } })
+        let pod_uid = if add.pod.uid.is_empty() { answer.pod_uid } else { add.pod.uid.clone() };
+        Ok(Attached { addresses, pod_uid, is_migration_target: answer.is_migration_target })
     }
 
     fn build_attach_request(&self, add: &Add, in_use: bool) -> v1::AttachRequest {
@@ -206,6 +208,14 @@ fn parse_record(message: v1::heartbeat_response::Recorded) -> Option<(String, Re
     let addresses = parse_addresses(&message.addresses)?;
     Some((
         container,
-        Record { add, addresses, boot: message.boot, began: SystemTime::now(), recorded: true, unseen_netns: None },
+        Record {
+            add,
+            addresses,
+            boot: message.boot,
+            began: SystemTime::now(),
+            recorded: true,
+            unseen_netns: None,
+            is_migration_target: false,
+        },
     ))
 }

@@ -52,6 +52,35 @@ fn applied(dev: &Dev, annotations: &Value) -> (Ran, Vec<String>) {
 }
 
 #[test]
+fn a_claim_is_in_the_dry_run_and_outlasts_its_network() {
+    let empty = tempfile::tempdir().expect("a temporary directory");
+    let dev = Dev::start(empty.path());
+    let mut lan = network("infra", "lan", &Value::Null);
+    let ipam = json!({"type": "holdfast-ipam", "pools": ["a"]});
+    lan["spec"]["config"] = json!({"name": "vms", "allowPersistentIPs": true, "ipam": ipam}).to_string().into();
+    let claim = |ips: &[&str]| {
+        let (spec, status) = (json!({"network": "vms", "interface": ""}), json!({"ips": ips}));
+        json!({"apiVersion": "k8s.cni.cncf.io/v1alpha1", "kind": "IPAMClaim", "metadata": {"name": "vm"}, "spec": spec, "status": status})
+    };
+    let apply = |flag: &str, items: &[Value]| {
+        let files = manifests(&json!({"apiVersion": "v1", "kind": "List", "items": items}).to_string());
+        run(dev.client(&["apply", flag, "-f"]).arg(files.path()))
+    };
+    let all = [pool("a", 1), lan.clone(), claim(&["10.0.1.44/24"])];
+    assert!(apply("--dry-run", &all).expect(0).line("IPAMClaim").contains("default/vm"));
+    dev.holdfast(&["explain", "ipamclaim", "vm"]).expect(1);
+    for ips in [&["10.0.1.300/24"][..], &["10.0.1.44/24", "10.0.1.45/24"]] {
+        let ran = apply("--prune", &[pool("a", 1), lan.clone(), claim(ips)]);
+        assert!(ran.code != 0 && ran.err.contains("status.ips[") && ran.err.contains(ips[ips.len() - 1]), "{ran:#?}");
+    }
+    apply("--prune", &all).expect(0);
+    apply("--prune", &[pool("a", 1), claim(&[])]).expect(0);
+    assert!(dev.holdfast(&["explain", "10.0.1.44"]).expect(0).out.contains("IPAMClaim default/vm"));
+    apply("--prune", &[pool("a", 1)]).expect(0);
+    assert!(dev.holdfast(&["explain", "10.0.1.44"]).expect(0).out.contains("is free"));
+}
+
+#[test]
 fn each_network_gets_a_block() {
     let empty = tempfile::tempdir().expect("a temporary directory");
     let dev = Dev::start(empty.path());

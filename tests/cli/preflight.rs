@@ -218,6 +218,21 @@ fn a_cni_that_bypasses_netfilter_fails_the_gateway() {
 }
 
 #[test]
+fn cilium_mode_needs_ciliums_gateway() {
+    let cilium = |gateway: &str| {
+        let data = json!({"kube-proxy-replacement": "true", "enable-bpf-masquerade": "true", gateway: "true"});
+        Cluster::new()
+            .with("configmaps", json!([{"metadata": {"namespace": "cilium", "name": "cilium-config"}, "data": data}]))
+    };
+    let flags = "--egress-gateway --egress-cilium";
+    cilium("enable-egress-gateway").expect("--egress-gateway", 1, &["agent.egressCilium=true"]);
+    cilium("enable-egress-gateway").expect(flags, 0, &["Cilium's gateway: it is on"]);
+    cilium("enable-ipv4-egress-gateway").expect(flags, 0, &["Cilium's gateway: it is on"]);
+    cilium("other").expect(flags, 1, &["it is off", "set egressGateway.enabled=true in"]);
+    Cluster::new().expect(flags, 1, &["there is no ConfigMap cilium-config"]);
+}
+
+#[test]
 fn an_account_that_may_not_read_storage_classes_gets_a_warning() {
     let texts = ["warning storage: cannot be read: 403", "use a kubeconfig with RBAC permission"];
     Cluster::new().with("storageclasses", json!(403)).expect("", 0, &texts);

@@ -29,6 +29,8 @@ fn object(kind: &str, name: &str, annotations: &BTreeMap<&str, &str>, spec: &Val
     let version = match kind {
         "Node" => "v1",
         "StatefulSet" => "apps/v1",
+        "NetworkAttachmentDefinition" => "k8s.cni.cncf.io/v1",
+        "IPAMClaim" => "k8s.cni.cncf.io/v1alpha1",
         _ => "crd.antrea.io/v1beta1",
     };
     json!({"apiVersion": version, "kind": kind, "metadata": {"name": name, "annotations": annotations}, "spec": spec})
@@ -85,6 +87,28 @@ fn any_exported() -> impl Strategy<Value = Vec<Value>> {
         any_pool("ExternalIPPool", "right", "10.0.3."),
     ];
     (pools, (1..4).map(any_egress).collect::<Vec<_>>()).prop_map(|(pools, egresses)| [pools, egresses].concat())
+}
+
+/// A network, and IPAMClaims with and without IPs.
+fn any_claims() -> impl Strategy<Value = Vec<Value>> {
+    let pools = sample::select(vec![json!(["pods"]), json!(["pods", "six"])]);
+    (pools, collection::vec(option::of(2..45), 1..4)).prop_map(|(pools, claims)| {
+        let config =
+            json!({"name": "lan", "allowPersistentIPs": true, "ipam": {"type": "holdfast-ipam", "pools": pools}});
+        let mut all = vec![object(
+            "NetworkAttachmentDefinition",
+            "vms",
+            &BTreeMap::new(),
+            &json!({"config": config.to_string()}),
+        )];
+        for (number, last) in claims.into_iter().enumerate() {
+            let mut claim =
+                object("IPAMClaim", &format!("vm{number}.lan"), &BTreeMap::new(), &json!({"network": "lan"}));
+            claim["status"] = json!({"ips": Vec::from_iter(last.map(|last| format!("10.0.1.{last}/24")))});
+            all.push(claim);
+        }
+        all
+    })
 }
 
 /// Nodes with addresses in the pools, and a StatefulSet.
@@ -176,15 +200,41 @@ fn check_counts(cluster: &LocalCluster) {
     assert_eq!(sum(&["node", "list"], "carried"), count_held("node", "n"));
 }
 
+fn check_claims(cluster: &LocalCluster, claims: &[Value]) {
+    let (held, reservations) = (list(cluster, &["grant", "list"]), list(cluster, &["reservation", "list"]));
+    for claim in claims.iter().filter(|it| it["kind"] == "IPAMClaim") {
+        let name = claim["metadata"]["name"].as_str().expect("text");
+        let own = held.iter().filter(|it| it["holder"]["kind"] == "IPAMClaim" && it["holder"]["name"] == name);
+        let addresses: Vec<&str> = own.filter_map(|it| it["address"].as_str()).collect();
+        let reservation = find(&reservations, &json!({"metadata": {"name": format!("ipamclaim:{name}")}}));
+        assert_eq!(reservation["addresses"], addresses.len(), "{reservation}");
+        assert_eq!(reservation["waiting"].is_null(), !addresses.is_empty(), "{reservation}");
+        let (explained, history) =
+            (list(cluster, &["explain", "ipamclaim", name]), list(cluster, &["history", "--ipam-claim", name]));
+        for address in &addresses {
+            assert!(explained[0]["text"].as_str().is_some_and(|it| it.contains(address)), "{explained:?}");
+            assert!(history.iter().any(|it| it["address"] == *address), "{history:?}");
+        }
+        let listed = claim["status"]["ips"][0].as_str().and_then(|it| it.strip_suffix("/24"));
+        assert!(
+            listed.is_none_or(|listed| addresses.is_empty() || addresses.contains(&listed)),
+            "{claim}: {addresses:?}"
+        );
+    }
+    cluster.holdfast(&["check"]).expect(0);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { max_shrink_iters: 0, ..ProptestConfig::with_cases(12) })]
 
     #[test]
-    fn all_views_agree_and_an_export_reproduces_the_ledger(objects in any_exported(), others in any_others()) {
+    fn all_views_agree_and_an_export_reproduces_the_ledger(objects in any_exported(), others in any_others(), claims in any_claims()) {
+        let others = [others, claims].concat();
         let [cluster, copy] = [(); 2].map(|()| LocalCluster::start(1, &[]));
         apply(&cluster, &[&objects[..], &others].concat());
         check_annotations_and_fields(&cluster, &objects);
         check_counts(&cluster);
+        check_claims(&cluster, &others);
 
         let (exported, pools) = (list(&cluster, &["export"]), list(&cluster, &["pool", "list"]));
         for target in [&cluster, &copy] {

@@ -16,13 +16,14 @@ use crate::failure::Failure;
 /// The kind of a Pod in the gRPC API.
 const POD: &str = "Pod";
 /// The CLI's names for kinds, and the gRPC API's.
-const KINDS: [(&str, &str); 10] = [
+const KINDS: [(&str, &str); 11] = [
     ("address", "Address"),
     ("pool", "Pool"),
     ("ippool", "IPPool"),
     ("externalippool", "ExternalIPPool"),
     ("statefulset", "StatefulSet"),
     ("reservation", "StatefulSet"),
+    ("ipamclaim", "IPAMClaim"),
     ("pod", POD),
     ("egress", "Egress"),
     ("node", "Node"),
@@ -32,14 +33,14 @@ const KINDS: [(&str, &str); 10] = [
 /// See `holdfast explain --help`.
 #[derive(Args, Clone, Debug)]
 pub struct ExplainArgs {
-    /// An IP, or the name of a pool, StatefulSet, Pod, Egress, Node or owner, optionally preceded by its kind and a
+    /// An IP, or the name of a pool, StatefulSet, IPAMClaim, Pod, Egress, Node or owner, optionally preceded by its kind and a
     /// space or slash
     #[arg(value_name = "NAME", num_args = 1..=2, required = true)]
     what: Vec<String>,
     /// For a Pod: explain its traffic to this destination IP, which may be exempt from SNAT
     #[arg(long, value_name = "ADDRESS", value_parser = parse_address)]
     to: Option<IpAddr>,
-    /// The namespace of a StatefulSet or Pod, if the name has none
+    /// The namespace of a StatefulSet, IPAMClaim or Pod, if the name has none
     #[arg(short, long, value_parser = parse_object_name)]
     namespace: Option<String>,
     #[command(flatten)]
@@ -207,7 +208,7 @@ pub async fn run(arguments: &ClientArguments, args: ExplainArgs) -> Result<(), F
         let namespace = args
             .namespace
             .as_deref()
-            .filter(|_| ["", POD, "StatefulSet"].contains(&kind) && parse_address(what).is_err());
+            .filter(|_| ["", POD, "StatefulSet", "IPAMClaim"].contains(&kind) && parse_address(what).is_err());
         fetch_and_print(arguments, &qualify_name(what, namespace)?, kind, args.to, args.reading).await
     };
     let what = match args.what.as_slice() {

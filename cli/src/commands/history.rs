@@ -53,6 +53,9 @@ struct Of {
     /// A StatefulSet (NAMESPACE/NAME), with --ordinal: that ordinal's IPs and Pods
     #[arg(long, requires = "ordinal")]
     reservation: Option<Namespaced>,
+    /// An IPAMClaim (NAMESPACE/NAME): the IPs that it held
+    #[arg(long)]
+    ipam_claim: Option<Namespaced>,
     /// An owner recorded by another allocator, such as Antrea, spelled as that allocator does
     #[arg(long)]
     observed: Option<String>,
@@ -84,6 +87,7 @@ impl Of {
             .or(self.egress.map(|name| reference("Egress", name)))
             .or(self.node.map(|name| reference("Node", name)))
             .or(self.pod.map(|name| name.into_reference("Pod")))
+            .or(self.ipam_claim.map(|name| name.into_reference("IPAMClaim")))
             .or(self.observed.map(|name| reference("Observed", name)))
             .or(set)
     }

@@ -270,7 +270,7 @@ A check fails if:
   Nodes         fewer Nodes are schedulable than there are replicas
   kernels       a Node runs Linux before 5.18, other than the kernel of RHEL 9.4 or later
   runtimes      a Node runs containerd before 1.6 (before 2.0, a warning about cniVersion 1.1.0)
-  CNI           Cilium or Calico is configured to bypass netfilter
+  CNI           Cilium or Calico is configured to bypass netfilter; with --egress-cilium, Cilium's gateway is off
 
 Examples:
   holdfast preflight --kubernetes           Holdfast alone manages pools and Egresses

@@ -61,6 +61,9 @@ struct InstallArgs {
     /// Agents run the Egress gateway (agent.egressGateway)
     #[arg(long)]
     egress_gateway: bool,
+    /// Agents only host egress IPs, for Cilium's egress gateway (agent.egressCilium)
+    #[arg(long, requires = "egress_gateway")]
+    egress_cilium: bool,
     /// The node selector of the agents (agent.pod.nodeSelector)
     #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',', value_parser = parse_label)]
     agent_node_selector: Vec<(String, String)>,
@@ -114,6 +117,7 @@ impl From<InstallArgs> for Plan {
         plan.agent_node_selector = args.agent_node_selector.into_iter().collect();
         plan.ipam = args.ipam;
         plan.egress_gateway = args.egress_gateway;
+        plan.egress_cilium = args.egress_cilium;
         plan
     }
 }

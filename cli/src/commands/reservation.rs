@@ -24,7 +24,7 @@ Phases:
   Releasing      the StatefulSet is deleted, but IPs are still held or Pods are still bound
   Progressing    a large change is being applied over several log entries
 
-SET@NETWORK is the reservation of a StatefulSet on a Multus network.
+SET@NETWORK is the reservation of a StatefulSet on a Multus network, and ipamclaim:NAME that of an IPAMClaim.
 RETAINED counts the ordinals that keep IPs without using them, and shows until when.")]
     List {
         /// Only reservations in this namespace

@@ -24,6 +24,17 @@ rules:
   - apiGroups: [k8s.cni.cncf.io]
     resources: [network-attachment-definitions]
     verbs: [list, watch]
+  # An IPAMClaim holds the IPs of a VM, and shows them in its status.
+  - apiGroups: [k8s.cni.cncf.io]
+    resources: [ipamclaims]
+    verbs: [get, list, watch]
+  - apiGroups: [k8s.cni.cncf.io]
+    resources: [ipamclaims/status]
+    verbs: [update]
+  # A Cilium policy may name a pool. Only with the Egress gateway may the controller write it.
+  - apiGroups: [cilium.io]
+    resources: [ciliumegressgatewaypolicies]
+    verbs: [list, watch]
   # Existing load balancer IPs are imported on the first start and tracked until they are released.
   - apiGroups: [""]
     resources: [services]

@@ -34,6 +34,10 @@ A test checks that Helm and kustomize render the same objects.
   {{- if not $values.agent.egressGateway }}{{ fail "agent.egressRouteLink requires agent.egressGateway=true" }}{{ end }}
   {{- $_ := set $values.agent "options" (merge (dict) $values.agent.options (dict "HOLDFAST_EGRESS_ROUTE_LINK" .)) }}
 {{- end }}
+{{- if $values.agent.egressCilium }}
+  {{- if not $values.agent.egressGateway }}{{ fail "agent.egressCilium requires agent.egressGateway=true" }}{{ end }}
+  {{- $_ := set $values.agent "options" (merge (dict) $values.agent.options (dict "HOLDFAST_EGRESS_CILIUM" "true")) }}
+{{- end }}
 {{- /* The values of the egress gateway's JSON patches, keyed by file and by patched field. */ -}}
 {{- $gateway := dict }}
 {{- if $values.agent.egressGateway }}
@@ -43,7 +47,7 @@ A test checks that Helm and kustomize render the same objects.
     {{- fail "agent.egressGateway requires agent.enabled=true" }}
   {{- end }}
   {{- $paths = append $paths "files/options/egress-gateway/bgp.yaml" }}
-  {{- range $file := list "agents" "replicas" "role" }}
+  {{- range $file := list "agents" "replicas" }}
     {{- $fields := dict }}
     {{- range fromYamlArray ($.Files.Get (printf "files/options/egress-gateway/%s.yaml" $file)) }}
       {{- $_ := set $fields (base (trimSuffix "/-" .path)) .value }}
@@ -136,7 +140,9 @@ A test checks that Helm and kustomize render the same objects.
       {{- $_ := set $object "data" (fromYaml $patch).data }}
     {{- end }}
   {{- else if and $gateway (eq $object.kind "ClusterRole") (eq $object.metadata.name "holdfast") }}
-    {{- $_ := set $object "rules" (append $object.rules $gateway.role.rules) }}
+    {{- range fromYamlArray ($.Files.Get "files/options/egress-gateway/role.yaml") }}
+      {{- $_ := set $object "rules" (append $object.rules .value) }}
+    {{- end }}
   {{- else if eq $object.kind "DaemonSet" }}
     {{- $pod := $object.spec.template.spec }}
     {{- $container := first $pod.containers }}

@@ -5,3 +5,10 @@
     apiGroups: [networking.k8s.io]
     resources: [servicecidrs]
     verbs: [list]
+# The controller sets the gateway of a Cilium policy that names a pool.
+- op: add
+  path: /rules/-
+  value:
+    apiGroups: [cilium.io]
+    resources: [ciliumegressgatewaypolicies]
+    verbs: [get, patch]

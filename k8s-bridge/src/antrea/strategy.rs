@@ -153,7 +153,7 @@ fn report_unlisted(pass: &Pass<ExtraState>, revision: Revision, unlisted: BTreeM
     let lacks = unlisted.into_iter().map(|(id, unlisted)| (id, lack(unlisted))).collect();
     for Change { id, before, now } in context.feedback.unlisted.record_comparison(&pool.name, revision, lacks) {
         let key = Key::stateful_set(&id);
-        context.queues.queue_reservation_write(key.clone());
+        context.queues.queue_write(&key);
         if before == now {
             continue;
         }

@@ -82,7 +82,15 @@ impl<L: Ledger> DuplicateMonitor<L> {
             let pods = self.find_scope(address, &live).map(|scope| groups.entry((address, scope)).or_default());
             pods.filter(|it| it.len() < PODS_MAX).into_iter().for_each(|it| it.push((key.clone(), live.uid.clone())));
         }
-        groups.into_iter().filter(|(_, pods)| pods.len() > 1).map(|((address, scope), pods)| (address, scope, pods))
+        groups.retain(|(address, _), pods| pods.len() > 1 && !self.is_migration(*address, pods));
+        groups.into_iter().map(|((address, scope), pods)| (address, scope, pods))
+    }
+
+    /// Whether the ledger has attached the IP to all these Pods, which it does only in a VM's live migration: R26.6.
+    fn is_migration(&self, address: IpAddr, pods: &[(Key, Name)]) -> bool {
+        self.ledger.read(|ledger| {
+            pods.iter().all(|(_, uid)| ledger.attachments_of(address).any(|(_, row)| row.pod.uid == *uid))
+        })
     }
 
     /// `None` for a Pod whose Node is fenced, and so powered off.

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use holdfast_k8s_objects::Kind;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_statemachine::change::MoveReason;
@@ -62,13 +61,15 @@ pub fn from_changes(changes: &[Change], why_excluded: impl Fn(&Name) -> Option<S
     for (id, set) in all.sets {
         let before = events.len();
         push_set_events(&Key::stateful_set(&id), set, &mut events);
-        if let Some(network) = id.network() {
+        if id.claim_name().is_some() {
+            events[before..].iter_mut().for_each(|event| event.note = event.note.replace(" for ordinal 0", ""));
+        } else if let Some(network) = id.network() {
             events[before..].iter_mut().for_each(|event| event.note = format!("network {network}: {}", event.note));
         }
     }
     for (name, egress) in all.egresses {
         if !egress.gone {
-            push_egress_events(&Key::cluster(Kind::Egress, name), egress, &why_excluded, &mut events);
+            push_egress_events(&Key::egress(&name), egress, &why_excluded, &mut events);
         }
     }
     events

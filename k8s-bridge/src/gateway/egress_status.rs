@@ -81,6 +81,9 @@ impl GatewayStatus {
             let latest = published.borrow_and_update().clone();
             if let Some((_, realised)) = latest.filter(|(of, _)| *of == term) {
                 self.replace_and_enqueue(&self.realised, realised);
+                // Any number of them may share the IP of one Egress.
+                self.queues.mirror.add_all(self.objects.cache.keys(Kind::CiliumPolicy));
+                self.queues.cilium.notify_one();
             }
         }
     }

@@ -3,6 +3,7 @@
 //! | file | purpose |
 //! |---|---|
 //! | `bandwidth` | reads an Egress's bandwidth limit and steering from the ledger |
+//! | `cilium` | decides the Egress and the gateway of each Cilium policy |
 //! | `cluster` | holds Node IPs and the cluster's CIDRs |
 //! | `count_rate_limit` | rate-limits changes to `status.selectedPods` |
 //! | `service_cidrs` | lists the Service CIDRs |
@@ -13,10 +14,12 @@
 //! | `tracker` | updates all of these from the watches and the ledger |
 //! | `bgp` | turns BGPPolicies into the configuration of each speaker |
 //!
-//! The first three are pure.
+//! The first four are pure.
 
 mod bandwidth;
 mod bgp;
+#[doc(hidden)]
+pub mod cilium;
 mod cluster;
 mod count_rate_limit;
 mod egress_status;

@@ -220,7 +220,7 @@ impl<L: Ledger> Tracker<L> {
         after
     }
 
-    /// All attachments of an address are of one Pod: R21.1.
+    /// All attachments of an address are of one Pod, or of one VM: R21.1.
     fn read_attachment(&mut self, address: IpAddr) {
         let uid = self.ledger.read(|ledger| ledger.attachments_of(address).next().map(|(_, row)| row.pod.uid.clone()));
         self.selection.put_attachment(address, uid);
@@ -265,7 +265,7 @@ impl<L: Ledger> Tracker<L> {
                     self.handle_host_network_pod(key, &uid, None);
                 }
                 Kind::Egress => self.handle_egress(&key.name, None),
-                Kind::IpPool | Kind::ExternalIpPool | Kind::StatefulSet | Kind::Network => {}
+                _ => {}
             },
             WatchEvent::Listed(kind) => drop(self.unlisted.remove(&kind)),
         }

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use holdfast_k8s_objects::Kind;
 use holdfast_k8s_objects::key::Key;
 use holdfast_statemachine::command::{ObjectId, StatefulSetId};
 use holdfast_statemachine::row::{EgressItemRow, Holder, PodRef, ReservationRow};
@@ -57,7 +56,7 @@ impl StaleReasons {
                 let gives_reason =
                     |item: &EgressItemRow| item.pool.is_some() && !item.granted().is_some_and(has_steady_node);
                 let egresses = tables.egresses().iter().filter(|(_, row)| row.items.iter().any(gives_reason));
-                keys.extend(egresses.map(|(name, _)| Key::cluster(Kind::Egress, name.clone())));
+                keys.extend(egresses.map(|(name, _)| Key::egress(name)));
             }
             keys
         })
@@ -95,6 +94,8 @@ pub struct Affected {
     ordinals: BTreeSet<(StatefulSetId, u32)>,
     /// Addresses that are no longer restricted to their previous owner, or whose cool-down has ended.
     reopened: BTreeSet<IpAddr>,
+    /// Addresses whose attachments have changed. An IPAMClaim's status names its Pod.
+    reattached: BTreeSet<IpAddr>,
     /// Ordinals that got an address.
     granted: BTreeSet<(StatefulSetId, u32)>,
     /// Pods that got an address for an interface.
@@ -115,7 +116,17 @@ impl Affected {
 
     /// The objects whose status is stale, apart from condition reasons.
     pub fn keys<L: Ledger>(self, ledger: &TermLedger<L>) -> BTreeSet<Key> {
-        let Affected { mut keys, ordinals, reopened, .. } = self;
+        let Affected { mut keys, ordinals, reopened, reattached, .. } = self;
+        if !reattached.is_empty() {
+            ledger.read(|ledger| {
+                keys.extend(reattached.iter().filter_map(
+                    |address| match ledger.tables().grants().get(address)?.holder {
+                        Holder::Ordinal { id, .. } if id.claim_name().is_some() => Some(Key::stateful_set(&id)),
+                        _ => None,
+                    },
+                ));
+            });
+        }
         if !reopened.is_empty() {
             ledger.read(|ledger| {
                 keys.extend(reopened.iter().filter_map(|address| ledger.pool_with(*address)).map(Key::pool));
@@ -155,7 +166,7 @@ impl Affected {
     }
 
     fn add_egress(&mut self, name: &Name) {
-        self.keys.insert(Key::cluster(Kind::Egress, name.clone()));
+        self.keys.insert(Key::egress(name));
     }
 
     fn add_holder(&mut self, holder: &Holder) {
@@ -236,12 +247,14 @@ impl Affected {
                 self.reopened.insert(*address);
             }
             Event::Retained { id, .. } => drop(self.reservations.insert(id.clone())),
+            Event::Attached { address, .. } | Event::Detached { had: Some((address, _)), .. } => {
+                self.reattached.insert(*address);
+            }
             // No status shows these.
             Event::PodLost { .. }
             | Event::Fenced { .. }
             | Event::AgentAccepted { .. }
             | Event::AgentRemoved { .. }
-            | Event::Attached { .. }
             | Event::Detached { .. }
             | Event::AdoptionBegun { .. }
             | Event::Conflict(_)

@@ -113,7 +113,7 @@ impl<L: Ledger> Feed<L> {
                         ledger.tables().reservations().keys().map(Key::stateful_set).collect::<Vec<_>>()
                     });
                     for key in reservations {
-                        self.queues.queue_reservation_write(key);
+                        self.queues.queue_write(&key);
                     }
                     let pods: Vec<Key> = self
                         .ledger
@@ -142,7 +142,7 @@ impl<L: Ledger> Feed<L> {
             self.reasons_at.get_or_insert(Instant::now() + REASON_REFRESH_DELAY);
             self.reasons.merge(std::mem::take(&mut affected.reasons));
         }
-        affected.reservations.iter().for_each(|id| self.queues.queue_reservation_write(Key::stateful_set(id)));
+        affected.reservations.iter().for_each(|id| self.queues.queue_write(&Key::stateful_set(id)));
         self.queues.reconcile.add_all(affected.pods_to_reconcile(&self.ledger));
         self.queues.mirror.add_all(affected.keys(&self.ledger));
     }
@@ -151,9 +151,10 @@ impl<L: Ledger> Feed<L> {
     fn queue_reconciles(&self, changes: &[Change]) {
         let has = |is: fn(&statemachine::Event) -> bool| changes.iter().any(|change| is(&change.event));
         if has(|event| matches!(event, statemachine::Event::Rules { .. })) {
-            for kind in [Kind::IpPool, Kind::ExternalIpPool, Kind::Node, Kind::Pod, Kind::Egress] {
+            for kind in [Kind::IpPool, Kind::ExternalIpPool, Kind::Node, Kind::Pod, Kind::Egress, Kind::IpamClaim] {
                 self.queues.reconcile.add_all(self.objects.cache.keys(kind));
             }
+            self.queues.cilium.notify_one();
         }
         if has(|event| matches!(event, statemachine::Event::Fenced { .. })) {
             let mut pods = self.objects.cache.list(Kind::Pod);

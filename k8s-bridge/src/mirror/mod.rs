@@ -7,6 +7,7 @@
 //! | `writers` | the worker pool; one worker per object at a time |
 //! | `strategy` | the trait for each mode's write logic |
 //! | `standalone` | the strategy of mode `standalone`, with `wanted_status` |
+//! | `ipam_claim`, `cilium` | its steps for IPAMClaims and for Cilium's policies |
 //! | `pass` | the steps that all strategies share, with `requests` |
 //! | `object_state` | per-object state between passes |
 //! | `write_conflict` | rate-limits overwriting another writer's changes |
@@ -16,7 +17,9 @@
 //! | `reservations` | creates, updates and deletes Reservations |
 
 mod affected;
+mod cilium;
 mod feed;
+mod ipam_claim;
 mod object_state;
 mod other_writer;
 mod pass;

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_k8s_client::{
-    Absent, Egresses, ExternalIpPools, IpPools, Live, REQUEST_TIMEOUT, Watchable, Watched, cause, or_absent,
+    Absent, CiliumPolicies, Egresses, ExternalIpPools, IpPools, IpamClaims, Live, REQUEST_TIMEOUT, Watchable, Watched,
+    cause, or_absent,
 };
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::{FIELD_MANAGER, Kind};
@@ -35,11 +36,10 @@ pub async fn get(objects: &Objects, key: &Key) -> Result<Arc<Live>, Failure> {
 
 /// Writes the status of an object, if the object still has this version.
 pub async fn put_status(client: &Client, key: &Key, version: &str, status: &Value) -> Result<Arc<Live>, Failure> {
-    async fn put<T: Watchable>(client: &Client, key: &Key, body: &Body<'_>) -> Result<Arc<Live>, Failure>
+    async fn put<T: Watchable>(api: Api<Watched<T>>, key: &Key, body: &Body<'_>) -> Result<Arc<Live>, Failure>
     where
         Watched<T>: Resource<DynamicType = ()>,
     {
-        let api: Api<Watched<T>> = Watched::<T>::api(client.clone());
         let params = PostParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PostParams::default() };
         let answer = async {
             let answer = api.replace_subresource("status", &key.name, &params, body).await;
@@ -54,9 +54,10 @@ pub async fn put_status(client: &Client, key: &Key, version: &str, status: &Valu
         status,
     };
     match key.kind {
-        Kind::IpPool => put::<IpPools>(client, key, &body).await,
-        Kind::ExternalIpPool => put::<ExternalIpPools>(client, key, &body).await,
-        Kind::Egress => put::<Egresses>(client, key, &body).await,
+        Kind::IpPool => put::<IpPools>(Api::all(client.clone()), key, &body).await,
+        Kind::ExternalIpPool => put::<ExternalIpPools>(Api::all(client.clone()), key, &body).await,
+        Kind::Egress => put::<Egresses>(Api::all(client.clone()), key, &body).await,
+        Kind::IpamClaim => put::<IpamClaims>(Api::namespaced(client.clone(), &key.namespace), key, &body).await,
         _ => Err(Failure::Unavailable(None, "status updates are not supported for this kind".to_owned())),
     }
 }
@@ -69,6 +70,25 @@ pub async fn patch_spec(client: &Client, key: &Key, version: &str, fields: &Valu
     let answer = async {
         let answer = api.patch(&key.name, &params, &patch).await;
         or_absent::<Watched<Egresses>, _>(answer, &(), &key.name)
+    };
+    Ok(await_response(answer).await?.live)
+}
+
+/// Applies `spec.egressGateway` to a Cilium policy, if the policy still has this version. So the late request of a deposed
+/// leader cannot overwrite its successor's, nor create a deleted policy again.
+pub async fn apply_gateway(client: &Client, key: &Key, live: &Live, gateway: Value) -> Result<Arc<Live>, Failure> {
+    let mut policy = json!({
+        "apiVersion": key.kind.api_version(),
+        "kind": key.kind.name(),
+        "metadata": {"name": key.name, "uid": live.uid, "resourceVersion": live.resource_version},
+    });
+    if gateway != json!({}) {
+        policy["spec"]["egressGateway"] = gateway;
+    }
+    let (api, params) = (Watched::<CiliumPolicies>::api(client.clone()), PatchParams::apply(FIELD_MANAGER).force());
+    let answer = async {
+        let answer = api.patch(&key.name, &params, &Patch::Apply(policy)).await;
+        or_absent::<Watched<CiliumPolicies>, _>(answer, &(), &key.name)
     };
     Ok(await_response(answer).await?.live)
 }

@@ -16,6 +16,8 @@ use serde_json::Value;
 use tokio::time::Instant;
 use tracing::debug;
 
+use super::cilium::write_gateway;
+use super::ipam_claim::write_claim_status;
 use super::other_writer;
 use super::pass::{Next, Part, Pass};
 use super::requests::{Failure, patch_spec, put_status};
@@ -59,7 +61,7 @@ impl<L: Ledger> Standalone<L> {
     }
 
     /// The completed desired status. `None` if the ledger has none for this object.
-    fn compute_status(&self, pass: &Pass<()>, live: &Arc<Live>) -> Option<WantedStatus> {
+    fn compute_status(&self, pass: &Pass<Option<Value>>, live: &Arc<Live>) -> Option<WantedStatus> {
         let time = time_of(Timestamp::now().as_second());
         let gateway = self.gateway.as_deref();
         let mut wanted = wanted_status(&self.ledger, &pass.context.feedback, gateway, &pass.key, live, &time)?;
@@ -75,11 +77,15 @@ impl<L: Ledger> Standalone<L> {
 }
 
 impl<L: Ledger> Strategy for Standalone<L> {
-    type ExtraState = ();
+    /// The last status that was sent for an IPAMClaim.
+    type ExtraState = Option<Value>;
 
-    async fn write_spec(&self, pass: &mut Pass<()>) -> Next {
-        if pass.key.kind != Kind::Egress {
-            return Next::Status;
+    async fn write_spec(&self, pass: &mut Pass<Option<Value>>) -> Next {
+        match (pass.key.kind, &self.gateway) {
+            (Kind::Egress, _) => {}
+            (Kind::CiliumPolicy, Some(gateway)) => return write_gateway(&self.ledger, gateway, pass).await,
+            (Kind::CiliumPolicy, None) => return Next::Gone,
+            _ => return Next::Status,
         }
         for _ in 0..ATTEMPTS {
             let Some(live) = pass.newest_version() else { return Next::Gone };
@@ -125,7 +131,10 @@ impl<L: Ledger> Strategy for Standalone<L> {
         pass.handle_spec_refusal(&live.uid, None, format!("all {ATTEMPTS} attempts failed with a conflict"))
     }
 
-    async fn write_status(&self, pass: &mut Pass<()>) -> Next {
+    async fn write_status(&self, pass: &mut Pass<Option<Value>>) -> Next {
+        if pass.key.kind == Kind::IpamClaim {
+            return write_claim_status(&self.ledger, pass).await;
+        }
         for _ in 0..ATTEMPTS {
             let Some(live) = pass.newest_version() else { return Next::Gone };
             let now = Instant::now();

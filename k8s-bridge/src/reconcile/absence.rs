@@ -4,7 +4,8 @@
 //!
 //! - a delete event from a watch,
 //! - the API server's response to a GET by name (`or_absent` defines which responses count),
-//! - a complete list of the Namespace that started after the ledger recorded the object.
+//! - a complete list of the Namespace that started after the ledger recorded the object,
+//! - API discovery without the CRD of an optional kind.
 //!
 //! A static Pod runs without its mirror Pod, so it counts as deleted only if the object stays missing.
 
@@ -30,6 +31,7 @@ use super::reconciler::Reconciler;
 use super::unobserved_pods::BY_NAME_MAX;
 use crate::ledger::term_ledger::Deposed;
 use crate::ledger::{Ledger, Unproposed};
+use crate::watch::SyncState;
 
 /// The retry delay after a proposal that failed because this replica was not the leader.
 const NOT_LEADER_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -55,7 +57,7 @@ impl<L: Ledger> Reconciler<L> {
         let nothing = BTreeMap::new();
         let recorded = self.ledger.read(|ledger| translate::gone(ledger.tables(), &Source::Kubernetes, &nothing));
         let keys = recorded.iter().map(|(object, _)| Key::of(object));
-        keys.filter(|key| self.objects.cache.uid(key).is_none()).collect()
+        keys.filter(|key| key.object().is_some() && self.objects.cache.uid(key).is_none()).collect()
     }
 
     /// Queues a lane's unlisted objects for a deletion check.
@@ -132,6 +134,8 @@ impl<L: Ledger> Reconciler<L> {
         // The UID of the object that exists under this name.
         let (found, revision) = if let Some(pods) = listed.pods.get(&key.namespace).filter(|_| key.kind == Kind::Pod) {
             (pods.as_ref().map(|pods| pods.get(&key.name).cloned()).map_err(ToString::to_string), listed.since)
+        } else if self.objects.cache.sync_state(key.kind) == Some(SyncState::Missing) {
+            (Ok(None), now)
         } else {
             let live = with_timeout(self.objects.fetch(&key)).await.map_err(|error| error.to_string());
             (live.map(|it| it.ok().map(|live| live.uid.clone())), now)
@@ -209,7 +213,9 @@ impl<L: Ledger> Reconciler<L> {
 
     /// Binds Pods that may use addresses of a deleted object. Returns whether no other Pod can use them.
     async fn try_bind_unobserved_pods(&self, object: &ObjectId) -> bool {
-        let Some((id, held)) = self.find_ordinals_at_risk(object).filter(|(id, _)| id.network().is_none()) else {
+        let Some((id, held)) =
+            self.find_ordinals_at_risk(object).filter(|(id, _)| id.network().is_none() && id.claim_name().is_none())
+        else {
             return true;
         };
         let namespace = id.namespace.clone();

@@ -55,8 +55,8 @@ pub fn addresses_at_risk(ledger: &Ledger, action: &Action, changes: &[Change]) -
             at_risk.entry(id).or_default().extend(unbound);
         }
     }
-    // A Pod gets its address on a network only after it is bound there.
-    at_risk.retain(|id, _| id.network().is_none());
+    // A Pod gets its address on a network only after it is bound there. That of a claim has attachments.
+    at_risk.retain(|id, _| id.network().is_none() && id.claim_name().is_none());
     at_risk
 }
 

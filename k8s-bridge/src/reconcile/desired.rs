@@ -7,10 +7,10 @@ use holdfast_k8s_client::Live;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::problem::FieldProblem;
 use holdfast_k8s_objects::{Kind, Object};
-use holdfast_k8s_status::{addresses_were_chosen, drop_replaced_choices};
+use holdfast_k8s_status::{Refusal, addresses_were_chosen, drop_replaced_choices};
 use holdfast_k8s_translate::{self as translate, Accepted};
 use holdfast_statemachine::command::{Grant, LosePod, ObjectId, Owner, PodOwner};
-use holdfast_statemachine::{Action, Name, Source, rules};
+use holdfast_statemachine::{Action, Name, Rejection, Source, rules};
 use jiff::Timestamp;
 
 use super::reconciler::Reconciler;
@@ -249,6 +249,7 @@ impl<L: Ledger> Reconciler<L> {
         for warning in translated.warnings {
             self.emit_warning(key, live, warning.reason, warning.text);
         }
+        let in_force = self.ledger.read(|ledger| ledger.tables().clock().rules);
         let action = match (translated.action, object) {
             (Some(Action::PutNode(mut put)), Object::Node(node)) => {
                 let before = self.ledger.read(|ledger| ledger.tables().nodes().get(&put.name).map(|row| row.ready));
@@ -271,6 +272,13 @@ impl<L: Ledger> Reconciler<L> {
                 }
                 Some(Action::PutEgress(put))
             }
+            (Some(_), Object::IpamClaim(_)) if !rules::supports_ipam_claims(in_force) => {
+                let not_yet = Rejection::NotYet { what: "an IPAMClaim".into(), needs: 3, in_force };
+                let refusal =
+                    Refusal { reason: (&not_yet).into(), message: not_yet.to_string(), generation: live.generation };
+                self.record_refusal(key, live, refusal);
+                return None;
+            }
             (Some(action), _) => Some(action),
             (None, _) => {
                 self.clear_refusal(key);
@@ -278,7 +286,6 @@ impl<L: Ledger> Reconciler<L> {
                     .then(|| build_deletion(ObjectId::Pod(key.namespace.clone(), key.name.clone()), live.uid.clone()))
             }
         };
-        let in_force = self.ledger.read(|ledger| ledger.tables().clock().rules);
         let action = action.map(|action| rules::fitted(translated.extension.of(action), in_force));
         let actions = action.into_iter().chain(translated.further).map(|action| match action {
             Action::Grant(grant) => {
@@ -295,11 +302,18 @@ fn build_deletion(object: ObjectId, uid: Name) -> Action {
 }
 
 /// Objects go kind by kind, and within a kind in the order of their creation. Pods that follow their StatefulSets go
-/// right after these. Deletions go last and kind by kind in the opposite order, Egresses first and pools last.
+/// right after these, and IPAMClaims that have IPs right before. Deletions go last and kind by kind in the opposite order, Egresses first and pools last.
 fn proposal_order(desired: &Desired, has_newer_template: bool) -> (bool, i64, Option<Timestamp>, Key) {
     let is_deletion = desired.live.is_none();
-    let kind = if has_newer_template { Kind::StatefulSet as i64 * 2 + 1 } else { desired.key.kind as i64 * 2 };
-    let created = desired.live.as_ref().and_then(|live| live.object.as_ref().ok()?.metadata().creation_timestamp);
+    let object = desired.live.as_ref().and_then(|live| live.object.as_ref().ok());
+    let kind = if has_newer_template {
+        Kind::StatefulSet as i64 * 2 + 1
+    } else if object.is_some_and(translate::is_claim_with_addresses) {
+        Kind::StatefulSet as i64 * 2 - 1
+    } else {
+        desired.key.kind as i64 * 2
+    };
+    let created = object.and_then(|object| object.metadata().creation_timestamp);
     (is_deletion, if is_deletion { -kind } else { kind }, created, desired.key.clone())
 }
 

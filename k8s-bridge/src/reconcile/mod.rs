@@ -11,10 +11,11 @@
 //!
 //! `pass` runs one loop per lane. The loop never blocks on the API server; safety checks run concurrently with it.
 //! `reconciler` holds the shared state. `services` releases the load-balancer IPs of Services, which the ledger only
-//! imports.
+//! imports. `cilium` has its own loop, because Cilium's policies share IPs.
 
 mod absence;
 mod addresses_at_risk;
+mod cilium;
 mod desired;
 mod import;
 mod lost_pods;

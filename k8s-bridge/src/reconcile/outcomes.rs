@@ -7,7 +7,7 @@ use holdfast_k8s_client::Live;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::problem::FieldProblem;
 use holdfast_k8s_objects::reasons::{ConditionReason, EventReason};
-use holdfast_k8s_objects::{Kind, Object, Pod};
+use holdfast_k8s_objects::{Object, Pod};
 use holdfast_k8s_status::Refusal;
 use holdfast_statemachine::Action;
 use holdfast_statemachine::row::Holder;
@@ -47,7 +47,7 @@ impl<L: Ledger> Reconciler<L> {
         for (address, holder, why) in self.ledger.read(|ledger| ledger.list_held_withheld(action)) {
             let about = match &holder {
                 Holder::Ordinal { id, .. } => Key::stateful_set(id),
-                Holder::Egress { name } => Key::cluster(Kind::Egress, name.clone()),
+                Holder::Egress { name } => Key::egress(name),
                 Holder::Pod { pod, .. } => Key::pod(&pod.namespace, &pod.name),
                 Holder::Named { .. } | Holder::Observed { .. } => key.clone(),
             };
@@ -78,7 +78,7 @@ impl<L: Ledger> Reconciler<L> {
         );
     }
 
-    fn record_refusal(&self, key: &Key, live: &Live, refusal: Refusal) {
+    pub(super) fn record_refusal(&self, key: &Key, live: &Live, refusal: Refusal) {
         let (now, message) = (Timestamp::now(), refusal.message.clone());
         // A new leader finds every refusal of its predecessors again. It does not know when each began, but most
         // refused objects were invalid from their creation.

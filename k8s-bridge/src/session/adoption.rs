@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_k8s_client::{FailedRequest, pause, with_timeout};
+use holdfast_k8s_client::{FailedRequest, REQUEST_TIMEOUT, pause, with_timeout};
 use holdfast_k8s_objects::Kind;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::reasons::EventReason;
@@ -19,7 +19,7 @@ use holdfast_statemachine::command::Undrain;
 use holdfast_statemachine::outcome::Note;
 use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{Action, Name, PoolId, Source, rules};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use super::claims::{Claims, PoolClaims};
@@ -39,6 +39,7 @@ use crate::watch::Objects;
 const ENTRY_MAX: usize = 200;
 /// How long a new cluster may take to raise its version. The leader polls the members twice a second.
 const VERSION_WAIT: Duration = Duration::from_secs(2);
+const OPTIONAL_LIST_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Runs adoption during one leader session.
 pub struct Adoption<L> {
@@ -70,7 +71,11 @@ impl<L: Ledger> Adoption<L> {
         self.feedback.report.enter(Phase::Adopting);
         let is_restored = self.claims().is_restored();
         self.wait_for_cluster_version().await;
+        self.wait_for_optional_kinds().await;
         if is_restored {
+            for release in self.claims().release_recreated_ipam_claims() {
+                self.propose_with_retry(release).await?;
+            }
             self.update_pools().await?;
         }
         self.reconcile_pools_and_nodes(reconciler).await?;
@@ -116,6 +121,20 @@ impl<L: Ledger> Adoption<L> {
         timeout(VERSION_WAIT, settled).await.ok();
     }
 
+    /// Their objects may have addresses too. They are watched in mode `standalone`, from cluster version 2 on.
+    async fn wait_for_optional_kinds(&self) {
+        let are_watched = self.ledger.read(|it| rules::reserves_by_network(it.tables().clock().rules));
+        for kind in [Kind::Network, Kind::IpamClaim, Kind::CiliumPolicy] {
+            let began = Instant::now();
+            while are_watched && self.mode == Mode::Standalone && !self.objects.cache.is_settled(kind) {
+                if began.elapsed() > REQUEST_TIMEOUT {
+                    self.feedback.report.failed(&format_args!("the import waits for the list of each {}", kind.name()));
+                }
+                sleep(OPTIONAL_LIST_POLL_INTERVAL).await;
+            }
+        }
+    }
+
     /// Adds the exclusions of a pool's object to its action, because a plain `PutPool` would drop them.
     fn with_exclusions(&self, action: Action) -> Action {
         let Action::PutPool(put) = &action else { return action };
@@ -140,6 +159,8 @@ impl<L: Ledger> Adoption<L> {
             running = claims.collect_from_running_pods(used.iter().chain(&others).filter(|_| !is_restored));
             external = services.collect_claims().await;
             external.extend(claims.collect_from_egresses());
+            external.extend(claims.collect_from_cilium_policies());
+            external.extend(claims.collect_from_ipam_claims());
         }
         ([used, running, others, external], left_out)
     }
@@ -371,7 +392,7 @@ impl<L: Ledger> Adoption<L> {
 fn claimant_key(item: &AdoptItem) -> Key {
     match item {
         AdoptItem::Address { pool, .. } => Key::pool(pool),
-        AdoptItem::Egress { put, .. } => Key::cluster(Kind::Egress, put.name.clone()),
+        AdoptItem::Egress { put, .. } => Key::egress(&put.name),
     }
 }
 
@@ -379,7 +400,7 @@ fn claimant_key(item: &AdoptItem) -> Key {
 fn conflict_event_target(conflict: &Conflict) -> Key {
     match &conflict.claimed_by {
         Holder::Ordinal { id, .. } => Key::stateful_set(id),
-        Holder::Egress { name } => Key::cluster(Kind::Egress, name.clone()),
+        Holder::Egress { name } => Key::egress(name),
         Holder::Pod { pod, .. } => Key::pod(&pod.namespace, &pod.name),
         Holder::Named { .. } | Holder::Observed { .. } => Key::pool(&conflict.pool),
     }

@@ -67,6 +67,8 @@ impl<L: Ledger> Claims<'_, L> {
             let pool = PoolId { kind: PoolKind::IpPool, name: key.name.clone() };
             for item in listed_items(&live.status) {
                 match self.parse_entry(item) {
+                    // The claim's own status is complete, and says whose it is.
+                    Ok((_, AdoptedBy::Owner(Owner::Named { name, .. }))) if is_ipam_claim_owner(&name) => {}
                     Ok((_, by)) if self.mode == Mode::Antrea && !self.is_active_ordinal(&key.name, &by) => {}
                     Err(_) if self.mode == Mode::Antrea => {}
                     Ok((address, by)) => {
@@ -131,6 +133,7 @@ impl<L: Ledger> Claims<'_, L> {
             Holder::Pod { pod, source: Source::Kubernetes } => self
                 .find_running_pod(&listed_pod(&pod.namespace, &pod.name))
                 .is_none_or(|(runs, _)| runs.uid != pod.uid),
+            Holder::Ordinal { id, .. } if id.claim_name().is_some() => self.cache.uid(&Key::stateful_set(id)).is_none(),
             Holder::Ordinal { id, ordinal, .. } => {
                 let is_ours = self.ledger.recorded_uid(&ObjectId::Reservation(id.clone())).is_some();
                 let pod = self.find_running_pod(&listed_pod(&id.namespace, &id.pod_name(*ordinal)));
@@ -235,7 +238,7 @@ impl<L: Ledger> Claims<'_, L> {
     }
 
     /// The IPPool whose ranges in effect contain an address. In a restored ledger, pending ranges count too.
-    fn find_pool(&self, address: IpAddr) -> Option<PoolId> {
+    pub(super) fn find_pool(&self, address: IpAddr) -> Option<PoolId> {
         let is_restored = self.is_restored();
         self.ledger.read(|ledger| {
             let pools = || ledger.tables().pools().iter().filter(|(id, _)| id.kind == PoolKind::IpPool);
@@ -248,6 +251,11 @@ impl<L: Ledger> Claims<'_, L> {
             found.map(|(id, _)| id.clone())
         })
     }
+}
+
+/// Whether an owner in a pool's status is `IPAMClaim NAMESPACE/NAME`.
+fn is_ipam_claim_owner(name: &str) -> bool {
+    name.split_once(' ').is_some_and(|(kind, name)| kind == Kind::IpamClaim.name() && name.contains('/'))
 }
 
 fn listed_pod(namespace: &Name, name: &Name) -> ListedPod {

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_k8s_client::{
-    Egresses, ExternalIpPools, IpPools, Namespaces, Nodes, Pods, StatefulSets, Watchable, Watched,
+    CiliumPolicies, Egresses, ExternalIpPools, IpPools, IpamClaims, Namespaces, Networks, Nodes, Pods, StatefulSets,
+    Watchable, Watched,
 };
 use holdfast_k8s_objects::lane::Lane;
 use holdfast_statemachine::adopt::Mode;
@@ -94,6 +95,13 @@ impl<L: Ledger> LeaderSession<L> {
         }
         tasks.spawn(session.run_reservation_writer(&lists));
         tasks.spawn(session.run_reminders(&lists, options.recheck_period));
+        let placement = lists.iter().filter(|list| Lane::of(list.kind) == Lane::Placement).cloned().collect();
+        let (policies, gateway) = (reconciler.clone(), findings.clone());
+        tasks.spawn(async move {
+            if wait_for_lists(placement).await {
+                policies.run_cilium_policies(gateway).await;
+            }
+        });
         let mut lanes = JoinSet::new();
         for lane in session.build_lanes(&lists, &reconciler, options) {
             match options.mode {
@@ -241,7 +249,11 @@ impl<L: Ledger> LeaderSession<L> {
                         return std::future::pending().await;
                     }
                 }
-                informer.watch_networks().await;
+                tokio::join!(
+                    informer.clone().watch_optional_kind::<Networks>(),
+                    informer.clone().watch_optional_kind::<IpamClaims>(),
+                    informer.watch_optional_kind::<CiliumPolicies>(),
+                );
             });
         }
         listed

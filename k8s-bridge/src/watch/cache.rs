@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use holdfast_k8s_client::Live;
 use holdfast_k8s_objects::key::Key;
-use holdfast_k8s_objects::{Kind, Namespace, Object};
+use holdfast_k8s_objects::{Kind, Namespace, Network, Object};
 use holdfast_k8s_translate::{self as translate, ObjectLookup, Remains};
 use holdfast_statemachine::Name;
 use parking_lot::RwLock;
@@ -30,19 +30,19 @@ struct CacheState {
     removed_pods: BTreeMap<Key, RemovedPod>,
     /// When each static Pod was first found missing, until it reappears or the ledger has recorded its end.
     missing: BTreeMap<Key, Instant>,
-    networks: NetworkSyncState,
+    sync_states: BTreeMap<Kind, SyncState>,
     addresses: AddressIndex,
 }
 
-/// The sync state of the `NetworkAttachmentDefinitions`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum NetworkSyncState {
-    /// Not watched, or the CRD is not installed.
-    #[default]
-    Off,
+/// The state of the watch of an optional kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SyncState {
     /// The initial list is in progress.
     Pending,
-    /// The cache has all that RBAC allows it to read.
+    /// The CRD is not installed.
+    Missing,
+    /// RBAC denies the list, so objects may exist.
+    Denied,
     Synced,
 }
 
@@ -52,7 +52,15 @@ impl ObjectLookup for Cache {
     }
 
     fn has_networks(&self) -> bool {
-        self.network_sync_state() == NetworkSyncState::Synced
+        matches!(self.sync_state(Kind::Network), Some(SyncState::Synced | SyncState::Denied))
+    }
+
+    fn find_networks(&self, is_wanted: &dyn Fn(&Network) -> bool) -> Vec<Network> {
+        let wanted = |(_, live): (Key, Arc<Live>)| match &live.object {
+            Ok(Object::Network(network)) if is_wanted(network) => Some(Network::clone(network)),
+            _ => None,
+        };
+        self.list(Kind::Network).into_iter().filter_map(wanted).collect()
     }
 }
 
@@ -111,12 +119,19 @@ impl Cache {
         }
     }
 
-    pub fn network_sync_state(&self) -> NetworkSyncState {
-        self.read(|seen| seen.networks)
+    /// `None` until the optional kind is watched.
+    pub fn sync_state(&self, kind: Kind) -> Option<SyncState> {
+        self.read(|seen| seen.sync_states.get(&kind).copied())
     }
 
-    pub(super) fn set_network_sync_state(&self, now: NetworkSyncState) -> NetworkSyncState {
-        self.write(|seen| std::mem::replace(&mut seen.networks, now))
+    /// Whether the cache has all objects of an optional kind that it can get.
+    pub fn is_settled(&self, kind: Kind) -> bool {
+        self.sync_state(kind).is_some_and(|state| state != SyncState::Pending)
+    }
+
+    /// Returns whether the state has changed.
+    pub(super) fn set_sync_state(&self, kind: Kind, now: SyncState) -> bool {
+        self.write(|seen| seen.sync_states.insert(kind, now) != Some(now))
     }
 
     /// The keys of the Pods whose names start with the StatefulSet's name and a hyphen.

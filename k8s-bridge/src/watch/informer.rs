@@ -90,7 +90,7 @@ impl Informer {
                 }
                 // Their CRD may have been deleted. The caller checks that.
                 Err(watcher::Error::InitialListFailed(error) | watcher::Error::WatchStartFailed(error))
-                    if T::KIND == Kind::Network && matches!(&error, kube::Error::Api(status) if status.code == 404) =>
+                    if T::KIND.is_optional() && matches!(&error, kube::Error::Api(status) if status.code == 404) =>
                 {
                     return;
                 }
@@ -179,18 +179,25 @@ impl Informer {
     /// Queues the reconciles and status writes that a change of this object may require.
     fn queue_affected(&self, key: Key, before: Option<&Live>) {
         self.queues.queue_write(&key);
+        if key.kind == Kind::CiliumPolicy {
+            return self.queues.cilium.notify_one();
+        }
         self.queue_for_networks(&key, before);
         if key.kind != Kind::Namespace {
             return self.queues.reconcile.add(key);
         }
         // The annotations of a Namespace may name pools for everything in it. Few changes are of annotations.
         let now = self.objects.cache.get(&key);
-        if namespace_annotations(before) != namespace_annotations(now.as_deref()) {
-            self.queues.reconcile.add_all(self.objects.cache.keys_in_namespace(Kind::Pod, &key.name));
-            self.queues.reconcile.add_all(self.objects.cache.keys_in_namespace(Kind::StatefulSet, &key.name));
+        let affected: &[Kind] = if namespace_annotations(before) != namespace_annotations(now.as_deref()) {
+            &[Kind::Pod, Kind::StatefulSet, Kind::IpamClaim]
         } else if namespace_labels(before) != namespace_labels(now.as_deref()) {
             // Pools may select the Namespace by its labels.
-            self.queues.reconcile.add_all(self.objects.cache.keys_in_namespace(Kind::StatefulSet, &key.name));
+            &[Kind::StatefulSet, Kind::IpamClaim]
+        } else {
+            &[]
+        };
+        for kind in affected {
+            self.queues.reconcile.add_all(self.objects.cache.keys_in_namespace(*kind, &key.name));
         }
         // A Namespace has no ledger action, but its annotations may be misspelt or invalid.
         self.queues.reconcile.add(key);

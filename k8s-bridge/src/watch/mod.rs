@@ -15,7 +15,8 @@
 //! | `watch_event` | informer events for the Egress gateway |
 //! | `pods` | looks up the Pod of a CNI ADD |
 //! | `informer` | lists and watches one kind |
-//! | `networks` | watches `NetworkAttachmentDefinitions`, which a cluster may not have |
+//! | `networks` | queues the objects that depend on a Multus network |
+//! | `optional` | watches the kinds that a cluster may not have |
 
 mod address_index;
 mod cache;
@@ -23,13 +24,14 @@ mod informer;
 mod lane_queues;
 mod networks;
 mod objects;
+mod optional;
 pub mod pods;
 mod queue;
 mod relist_backoff;
 mod watch_event;
 mod work_queues;
 
-pub use cache::Cache;
+pub use cache::{Cache, SyncState};
 pub use informer::Informer;
 pub use lane_queues::LaneQueues;
 pub use objects::Objects;

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use holdfast_k8s_client::{
-    Absent, Egresses, ExternalIpPools, IpPools, Live, Namespaces, Networks, Nodes, Pods, StatefulSets, Watchable,
-    Watched, or_absent,
+    Absent, CiliumPolicies, Egresses, ExternalIpPools, IpPools, IpamClaims, Live, Namespaces, Networks, Nodes, Pods,
+    StatefulSets, Watchable, Watched, or_absent,
 };
 use holdfast_k8s_objects::key::Key;
-use holdfast_k8s_objects::{Kind, Object};
+use holdfast_k8s_objects::{Kind, Network, Object};
 use holdfast_k8s_translate::ObjectLookup;
 use holdfast_statemachine::command::StatefulSetId;
 use kube::{Api, Client, Resource};
@@ -20,8 +20,8 @@ pub struct Objects {
     pub client: Client,
     /// Absence from the cache never proves that an object is gone.
     pub cache: Cache,
-    /// Notified when a StatefulSet joins networks, so that their CRD is looked for at once.
-    pub networks_wanted: Notify,
+    networks_wanted: Notify,
+    claims_wanted: Notify,
     is_reserved: Box<dyn Fn(&StatefulSetId) -> bool + Send + Sync>,
 }
 
@@ -34,6 +34,10 @@ impl ObjectLookup for Objects {
         self.cache.has_networks()
     }
 
+    fn find_networks(&self, is_wanted: &dyn Fn(&Network) -> bool) -> Vec<Network> {
+        self.cache.find_networks(is_wanted)
+    }
+
     fn is_reserved(&self, id: &StatefulSetId) -> bool {
         (self.is_reserved)(id)
     }
@@ -41,12 +45,31 @@ impl ObjectLookup for Objects {
 
 impl Objects {
     pub fn new(client: Client) -> Objects {
-        Objects { client, cache: Cache::default(), networks_wanted: Notify::new(), is_reserved: Box::new(|_| false) }
+        Objects {
+            client,
+            cache: Cache::default(),
+            networks_wanted: Notify::new(),
+            claims_wanted: Notify::new(),
+            is_reserved: Box::new(|_| false),
+        }
     }
 
     /// Lets translations look up whether the ledger has a reservation.
     pub fn with_reservations(self, is_reserved: impl Fn(&StatefulSetId) -> bool + Send + Sync + 'static) -> Objects {
         Objects { is_reserved: Box::new(is_reserved), ..self }
+    }
+
+    /// Has the CRD of an optional kind looked for at once, because an object refers to the kind.
+    pub fn request_probe(&self, kind: Kind) {
+        self.probe_trigger(kind).into_iter().for_each(Notify::notify_one);
+    }
+
+    pub(super) fn probe_trigger(&self, kind: Kind) -> Option<&Notify> {
+        match kind {
+            Kind::Network => Some(&self.networks_wanted),
+            Kind::IpamClaim => Some(&self.claims_wanted),
+            _ => None,
+        }
     }
 
     /// GETs an object, or proves its absence.
@@ -68,6 +91,8 @@ impl Objects {
             Kind::Egress => get(Watched::<Egresses>::api(client), key).await,
             Kind::Node => get(Watched::<Nodes>::api(client), key).await,
             Kind::Network => get(Api::<Watched<Networks>>::namespaced(client, &key.namespace), key).await,
+            Kind::IpamClaim => get(Api::<Watched<IpamClaims>>::namespaced(client, &key.namespace), key).await,
+            Kind::CiliumPolicy => get(Watched::<CiliumPolicies>::api(client), key).await,
             Kind::Pod => get(Api::<Watched<Pods>>::namespaced(client, &key.namespace), key).await,
             Kind::StatefulSet => get(Api::<Watched<StatefulSets>>::namespaced(client, &key.namespace), key).await,
         }

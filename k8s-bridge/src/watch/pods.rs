@@ -9,12 +9,13 @@ use parking_lot::Mutex;
 pub use crate::events::node_problems::NodeProblems;
 use holdfast_k8s_client::{Live, with_timeout};
 use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::launcher::Launcher;
 use holdfast_k8s_objects::network::selects_networks;
 use holdfast_k8s_objects::{Kind, Object};
 use holdfast_k8s_translate::{self as translate, PodRequest};
 
 use crate::watch::Objects;
-use crate::watch::cache::NetworkSyncState;
+use crate::watch::cache::SyncState;
 
 pub use holdfast_k8s_objects::static_pod::runtime_uid;
 
@@ -43,10 +44,41 @@ impl PodView {
         *self.objects.lock() = Arc::downgrade(objects);
     }
 
+    fn objects(&self) -> Result<Arc<Objects>, Unserved> {
+        self.objects
+            .lock()
+            .upgrade()
+            .ok_or(Unserved::Unknown("the leader is not watching the Kubernetes API".to_owned()))
+    }
+
+    /// The UID of an IPAMClaim, which must be of the CNI network that a Pod of its Namespace joins.
+    pub fn resolve_claim(&self, namespace: &Name, name: &Name, network: &Name) -> Result<Name, Unserved> {
+        let (objects, key) =
+            (self.objects()?, Key { kind: Kind::IpamClaim, namespace: namespace.clone(), name: name.clone() });
+        let live = objects.cache.get(&key);
+        match live.as_ref().map(|live| (&live.object, &live.uid)) {
+            Some((Ok(Object::IpamClaim(claim)), uid)) if claim.spec.network == *network => Ok(uid.clone()),
+            Some((Ok(Object::IpamClaim(claim)), _)) => {
+                Err(Unserved::Refused(format!("{key} is for network {:?}, not {network:?}", claim.spec.network)))
+            }
+            // KubeVirt's controller may make the claim after the Pod.
+            _ => {
+                objects.request_probe(Kind::IpamClaim);
+                Err(Unserved::NotYet(format!("{key} does not exist, or the controller may not list it")))
+            }
+        }
+    }
+
+    /// The VM of a Pod. `None` if it runs none, or is deleted.
+    pub fn find_launcher(&self, pod: &PodRef) -> Option<Launcher> {
+        let live =
+            self.objects().ok()?.cache.get(&Key::pod(&pod.namespace, &pod.name)).filter(|it| it.uid == pod.uid)?;
+        Launcher::from_pod(live.object.as_ref().ok()?.metadata())
+    }
+
     /// Validates a Pod of `node` and returns its address request. `pod.uid` is the container runtime's, or empty.
     pub async fn resolve_request(&self, node: &Name, pod: &PodRef) -> Result<PodRequest, Unserved> {
-        let objects = self.objects.lock().upgrade();
-        let objects = objects.ok_or(Unserved::Unknown("the leader is not watching the Kubernetes API".to_owned()))?;
+        let objects = self.objects()?;
         let key = Key::pod(&pod.namespace, &pod.name);
         let live = match objects.cache.get(&key) {
             // Without a UID, an earlier Pod of this name in the cache could not be detected.
@@ -71,7 +103,7 @@ impl PodView {
         let (Ok(object), Ok(Object::Namespace(namespace))) = (&live.object, &namespace.object) else {
             return Err(Unserved::Refused(format!("{key} or its Namespace is invalid")));
         };
-        if objects.cache.network_sync_state() == NetworkSyncState::Pending
+        if objects.cache.sync_state(Kind::Network) == Some(SyncState::Pending)
             && selects_networks(&object.metadata().annotations)
         {
             return Err(Unserved::NotYet("the leader has not yet listed the NetworkAttachmentDefinitions".to_owned()));

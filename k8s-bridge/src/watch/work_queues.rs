@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use holdfast_k8s_objects::Kind;
 use holdfast_k8s_objects::key::Key;
+use tokio::sync::Notify;
 
 use super::lane_queues::LaneQueues;
 use super::queue::Queue;
@@ -25,22 +26,21 @@ pub struct WorkQueues {
     pub(crate) traces: WaitingTraces,
     /// StatefulSets whose Reservation may be stale.
     pub reservations: Queue,
+    /// Notified when the Cilium policies may need ledger actions. They share IPs, so all are reconciled at once.
+    pub cilium: Notify,
 }
 
 impl WorkQueues {
     /// The kinds that the bridge writes.
-    pub const MIRRORED: [Kind; 3] = [Kind::IpPool, Kind::ExternalIpPool, Kind::Egress];
+    pub const MIRRORED: [Kind; 5] =
+        [Kind::IpPool, Kind::ExternalIpPool, Kind::Egress, Kind::IpamClaim, Kind::CiliumPolicy];
 
     /// Queues a write of an object if the bridge writes its kind. For a StatefulSet, queues its Reservation.
     pub fn queue_write(&self, key: &Key) {
         if WorkQueues::MIRRORED.contains(&key.kind) {
             self.mirror.add(key.clone());
         } else if key.kind == Kind::StatefulSet {
-            self.queue_reservation_write(key.clone());
+            self.reservations.add_after(key.clone(), RESERVATION_WRITE_DELAY);
         }
-    }
-
-    pub fn queue_reservation_write(&self, stateful_set: Key) {
-        self.reservations.add_after(stateful_set, RESERVATION_WRITE_DELAY);
     }
 }

@@ -6,6 +6,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::launcher::MIGRATION_LABEL;
 use holdfast_k8s_objects::network::{DEFAULT_NETWORK, NETWORK_STATUS, NETWORKS};
 use holdfast_k8s_objects::{self as objects, Kind, Object, static_pod};
 use holdfast_k8s_translate::annotations;
@@ -166,6 +167,8 @@ custom!(IpPools, Kind::IpPool, "ippools", ClusterResourceScope);
 custom!(ExternalIpPools, Kind::ExternalIpPool, "externalippools", ClusterResourceScope);
 custom!(Egresses, Kind::Egress, "egresses", ClusterResourceScope);
 custom!(Networks, Kind::Network, "network-attachment-definitions", NamespaceResourceScope);
+custom!(IpamClaims, Kind::IpamClaim, "ipamclaims", NamespaceResourceScope);
+custom!(CiliumPolicies, Kind::CiliumPolicy, "ciliumegressgatewaypolicies", ClusterResourceScope);
 
 /// Whether an object is a mirror Pod. Its deletion does not prove that the static Pod is gone.
 pub fn is_mirror_pod(live: &Live) -> bool {
@@ -175,7 +178,7 @@ pub fn is_mirror_pod(live: &Live) -> bool {
 /// Drops the labels and annotations that nothing reads from the cache.
 fn trim_metadata(kind: Kind, metadata: &mut objects::ObjectMeta) {
     if kind != Kind::Node && kind != Kind::Namespace {
-        metadata.labels.clear();
+        metadata.labels = metadata.labels.remove_entry(MIGRATION_LABEL).into_iter().collect();
     }
     let foreign: &[&str] = if kind == Kind::Node {
         &objects::Node::CALICO_ADDRESSES
@@ -192,9 +195,10 @@ fn trim_metadata(kind: Kind, metadata: &mut objects::ObjectMeta) {
 fn reduce_custom(kind: Kind, mut wire: Value) -> Result<(objects::ObjectMeta, Live), serde_json::Error> {
     let metadata: objects::ObjectMeta = Deserialize::deserialize(wire.get("metadata").unwrap_or(&Value::Null))?;
     let managers = wire.pointer_mut("/metadata/managedFields").map(Value::take).unwrap_or_default();
+    let object = Object::from_value(kind, &wire);
     let status = wire.get_mut("status").map(Value::take).unwrap_or_default();
     let live = Live {
-        object: Object::from_value(kind, &wire),
+        object,
         uid: metadata.uid.clone().unwrap_or_default(),
         resource_version: metadata.resource_version.clone().unwrap_or_default(),
         generation: metadata.generation,

@@ -43,7 +43,18 @@ fn build_schema(kind: Kind) -> Value {
                 serde_json::json!({"type": "object", "properties": {"config": {"type": "string"}}});
             schema
         }
-        Kind::IpPool | Kind::ExternalIpPool | Kind::Egress => {
+        Kind::IpamClaim => {
+            let (mut schema, text) = (schema_of::<Namespace>(), serde_json::json!({"type": "string"}));
+            let object = |properties| serde_json::json!({"type": "object", "properties": properties});
+            schema["properties"]["spec"] = object(serde_json::json!({"network": text, "interface": text}));
+            schema["properties"]["status"] = object(serde_json::json!({
+                "ips": {"type": "array", "items": text},
+                "ownerPod": object(serde_json::json!({"name": text})),
+                "conditions": {"type": "array", "items": {"type": "object", "additionalProperties": {}}},
+            }));
+            schema
+        }
+        Kind::IpPool | Kind::ExternalIpPool | Kind::Egress | Kind::CiliumPolicy => {
             // A CRD leaves `apiVersion`, `kind` and `metadata` to the API server: they are the same for every kind.
             let mut schema = schema_of::<Namespace>();
             let own = crds::openapi_schema(kind);

@@ -6,7 +6,7 @@ use holdfast_statemachine::Name;
 use holdfast_statemachine::command::{ObjectId, StatefulSetId};
 use holdfast_statemachine::row::{PoolId, PoolKind};
 
-use crate::Kind;
+use crate::{Kind, cilium};
 
 /// The key of an object. Keys sort by kind, in the order of proposal to the ledger, then by namespace and name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -39,9 +39,17 @@ impl Key {
         Key { kind: Kind::Pod, namespace: namespace.clone(), name: name.clone() }
     }
 
-    /// The key of the StatefulSet that has a reservation.
+    /// The key of the StatefulSet that has a reservation, or of the IPAMClaim.
     pub fn stateful_set(id: &StatefulSetId) -> Key {
-        Key { kind: Kind::StatefulSet, namespace: id.namespace.clone(), name: id.set_name().into() }
+        let (kind, name) = id.claim_name().map_or((Kind::StatefulSet, id.set_name()), |claim| (Kind::IpamClaim, claim));
+        Key { kind, namespace: id.namespace.clone(), name: name.into() }
+    }
+
+    /// The key of an Egress of the ledger, or of the Cilium policy that it was made for.
+    pub fn egress(name: &str) -> Key {
+        let (kind, name) =
+            cilium::policy_name(name).map_or((Kind::Egress, name), |policy| (Kind::CiliumPolicy, policy));
+        Key::cluster(kind, name.into())
     }
 
     /// The key of an object that the ledger records.
@@ -49,17 +57,18 @@ impl Key {
         match object {
             ObjectId::Pool(pool) => Key::pool(pool),
             ObjectId::Reservation(id) => Key::stateful_set(id),
-            ObjectId::Egress(name) => Key::cluster(Kind::Egress, name.clone()),
+            ObjectId::Egress(name) => Key::egress(name),
             ObjectId::Node(name) => Key::cluster(Kind::Node, name.clone()),
             ObjectId::Pod(namespace, name) => Key::pod(namespace, name),
         }
     }
 
-    /// The object's ID in the ledger. `None` for Namespaces and networks, which the ledger does not record.
+    /// The object's ID in the ledger. `None` for the kinds that the ledger does not record one by one.
     pub fn object(&self) -> Option<ObjectId> {
         let (namespace, name) = (self.namespace.clone(), self.name.clone());
         Some(match self.kind {
-            Kind::Namespace | Kind::Network => return None,
+            Kind::Namespace | Kind::Network | Kind::CiliumPolicy => return None,
+            Kind::IpamClaim => ObjectId::Reservation(StatefulSetId::for_claim(&namespace, &name)),
             Kind::IpPool => ObjectId::Pool(PoolId { kind: PoolKind::IpPool, name }),
             Kind::ExternalIpPool => ObjectId::Pool(PoolId { kind: PoolKind::ExternalIpPool, name }),
             Kind::Node => ObjectId::Node(name),

@@ -21,8 +21,10 @@ impl Lane {
     /// The lane of a kind.
     pub fn of(kind: Kind) -> Lane {
         match kind {
-            Kind::ExternalIpPool | Kind::Node | Kind::Egress => Lane::Placement,
-            Kind::Namespace | Kind::IpPool | Kind::Pod | Kind::StatefulSet | Kind::Network => Lane::Addresses,
+            Kind::ExternalIpPool | Kind::Node | Kind::Egress | Kind::CiliumPolicy => Lane::Placement,
+            Kind::Namespace | Kind::IpPool | Kind::Pod | Kind::StatefulSet | Kind::Network | Kind::IpamClaim => {
+                Lane::Addresses
+            }
         }
     }
 

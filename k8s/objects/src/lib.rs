@@ -5,7 +5,8 @@
 //!
 //! | module | purpose |
 //! |---|---|
-//! | `egress`, `namespace`, [`network`], `node`, `pod`, `pool`, `stateful_set` | the types of each kind |
+//! | [`cilium`], `egress`, `ipam_claim`, `namespace`, [`network`], `node`, `pod`, `pool`, `stateful_set` | the types of each kind |
+//! | [`launcher`] | the Pods of KubeVirt's VMs |
 //! | `metadata`, `managed_fields`, `selector` | the parts that all kinds share |
 //! | [`key`], `object_ref`, [`static_pod`] | the identity of an object |
 //! | [`lane`] | the work queue of a kind |
@@ -15,10 +16,13 @@
 //! | [`reasons`] | the reasons of conditions and Events |
 //! | [`crds`] | the CRDs |
 
+pub mod cilium;
 pub mod crds;
 mod egress;
+mod ipam_claim;
 pub mod key;
 pub mod lane;
+pub mod launcher;
 mod managed_fields;
 mod metadata;
 mod namespace;
@@ -42,7 +46,9 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use serde_path_to_error::Segment;
 
+pub use cilium::CiliumPolicy;
 pub use egress::{AppliedTo, Bandwidth, Egress, EgressSpec};
+pub use ipam_claim::{IpamClaim, IpamClaimSpec, IpamClaimStatus};
 pub use managed_fields::{FIELD_MANAGER, Manager};
 pub use metadata::{ObjectMeta, OwnerReference};
 pub use namespace::Namespace;
@@ -77,11 +83,15 @@ pub enum Kind {
     Egress,
     /// `k8s.cni.cncf.io/v1` `NetworkAttachmentDefinition`. Like a Namespace, it only names pools.
     Network,
+    /// `k8s.cni.cncf.io/v1alpha1` IPAMClaim.
+    IpamClaim,
+    /// `cilium.io/v2` CiliumEgressGatewayPolicy. Only the controller reads it.
+    CiliumPolicy,
 }
 
 impl Kind {
-    /// All kinds.
-    pub const ALL: [Kind; 8] = [
+    /// All kinds that are read from manifests.
+    pub const ALL: [Kind; 9] = [
         Kind::Namespace,
         Kind::IpPool,
         Kind::ExternalIpPool,
@@ -90,6 +100,7 @@ impl Kind {
         Kind::StatefulSet,
         Kind::Egress,
         Kind::Network,
+        Kind::IpamClaim,
     ];
 
     /// The value of an object's `kind`.
@@ -103,6 +114,8 @@ impl Kind {
             Kind::StatefulSet => "StatefulSet",
             Kind::Egress => "Egress",
             Kind::Network => "NetworkAttachmentDefinition",
+            Kind::IpamClaim => "IPAMClaim",
+            Kind::CiliumPolicy => "CiliumEgressGatewayPolicy",
         }
     }
 
@@ -112,13 +125,20 @@ impl Kind {
             Kind::Namespace | Kind::Node | Kind::Pod => "v1",
             Kind::StatefulSet => "apps/v1",
             Kind::Network => "k8s.cni.cncf.io/v1",
+            Kind::IpamClaim => "k8s.cni.cncf.io/v1alpha1",
+            Kind::CiliumPolicy => "cilium.io/v2",
             Kind::IpPool | Kind::ExternalIpPool | Kind::Egress => "crd.antrea.io/v1beta1",
         }
     }
 
     /// Whether its objects live in a namespace.
     pub fn namespaced(self) -> bool {
-        matches!(self, Kind::Pod | Kind::StatefulSet | Kind::Network)
+        matches!(self, Kind::Pod | Kind::StatefulSet | Kind::Network | Kind::IpamClaim)
+    }
+
+    /// Whether its CRD is another project's, which a cluster may not have.
+    pub fn is_optional(self) -> bool {
+        matches!(self, Kind::Network | Kind::IpamClaim | Kind::CiliumPolicy)
     }
 
     /// Looks up a supported kind by API version and name.
@@ -146,6 +166,10 @@ pub enum Object {
     Egress(Box<Egress>),
     /// See [`Kind::Network`].
     Network(Box<Network>),
+    /// See [`Kind::IpamClaim`].
+    IpamClaim(Box<IpamClaim>),
+    /// See [`Kind::CiliumPolicy`].
+    CiliumPolicy(Box<CiliumPolicy>),
 }
 
 impl Object {
@@ -160,6 +184,8 @@ impl Object {
             Kind::StatefulSet => Object::StatefulSet(Box::new(deserialize_as(kind, value)?)),
             Kind::Egress => Object::Egress(Box::new(deserialize_as(kind, value)?)),
             Kind::Network => Object::Network(Box::new(deserialize_as(kind, value)?)),
+            Kind::IpamClaim => Object::IpamClaim(Box::new(deserialize_as(kind, value)?)),
+            Kind::CiliumPolicy => Object::CiliumPolicy(Box::new(deserialize_as(kind, value)?)),
         })
     }
 
@@ -174,6 +200,8 @@ impl Object {
             Object::StatefulSet(_) => Kind::StatefulSet,
             Object::Egress(_) => Kind::Egress,
             Object::Network(_) => Kind::Network,
+            Object::IpamClaim(_) => Kind::IpamClaim,
+            Object::CiliumPolicy(_) => Kind::CiliumPolicy,
         }
     }
 
@@ -188,6 +216,8 @@ impl Object {
             Object::StatefulSet(object) => &object.metadata,
             Object::Egress(object) => &object.metadata,
             Object::Network(object) => &object.metadata,
+            Object::IpamClaim(object) => &object.metadata,
+            Object::CiliumPolicy(object) => &object.metadata,
         }
     }
 

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_k8s_client::{RequestError, with_timeout};
 use k8s_openapi::api::apps::v1::DaemonSet;
-use k8s_openapi::api::core::v1::{ConfigMap, Container};
+use k8s_openapi::api::core::v1::Container;
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind, ListParams};
 use kube::{Api, Client, ResourceExt};
 
 use super::check::Check;
+use super::cilium;
 use super::finding::Finding;
 
 const ABOUT: &str = "CNI";
@@ -70,13 +71,17 @@ fn advise_exemption(cni: &str, cidrs: &BTreeSet<&str>) -> Option<Finding> {
 }
 
 async fn check_cilium(client: &Client) -> Result<Requirements, RequestError> {
-    let configs = with_timeout(Api::<ConfigMap>::all(client.clone()).list(&name_selector("cilium-config"))).await?;
+    let configs = cilium::list_configs(client).await?;
     let bypass = configs.iter().find_map(|config| {
         let (modes, values): (Vec<_>, Vec<_>) = cilium_bypasses(config.data.as_ref()?).unzip();
         let (modes, namespace) = (modes.join(" and "), config.namespace().unwrap_or_default());
         let found =
             format!("Cilium would bypass the Egress gateway with {modes} (ConfigMap {namespace}/cilium-config)");
-        let todo = format!("set {} in Cilium's chart, and restart its agents", values.join(" and "));
+        let todo = format!(
+            "let Cilium forward, with agent.egressCilium=true (--egress-cilium); or set {} in Cilium's chart, and restart \
+             its agents",
+            values.join(" and ")
+        );
         (!values.is_empty()).then(|| Finding::failed(ABOUT, found, todo))
     });
     let settings = configs.iter().filter_map(|it| it.data.as_ref()).flatten();
@@ -87,7 +92,7 @@ async fn check_cilium(client: &Client) -> Result<Requirements, RequestError> {
 
 /// Each mode that is in effect, with the value of Cilium's chart that turns it off.
 fn cilium_bypasses(config: &BTreeMap<String, String>) -> impl Iterator<Item = (&'static str, &'static str)> {
-    let flag = |key: &str, default: bool| config.get(key).map_or(default, |value| value == "true" || value == "strict");
+    let flag = |key: &str, default: bool| cilium::read_flag(config, key, default);
     let masquerades =
         flag("enable-ipv4-masquerade", true) || (flag("enable-ipv6", false) && flag("enable-ipv6-masquerade", true));
     let bpf_masquerade = masquerades && flag("enable-bpf-masquerade", false);

@@ -16,6 +16,7 @@
 //! | `bgp` | the BGPPolicy CRD, and the permissions for it |
 //! | `storage` | storage classes and volumes |
 //! | `nodes` | schedulable Nodes, kernels and container runtimes |
+//! | `cilium` | Cilium's settings, and its own egress gateway |
 //! | `cni` | CNI modes that bypass netfilter, and the settings for each CNI |
 
 mod antrea;
@@ -23,6 +24,7 @@ pub mod antrea_controller;
 mod api_services;
 mod bgp;
 mod check;
+mod cilium;
 mod cni;
 mod crds;
 mod finding;
@@ -55,8 +57,16 @@ pub async fn predict(client: &Client, mode: Mode, cluster: Option<&str>, plan: &
         check_api_server(client, mode, cluster, plan.installs_crds),
         storage::check_storage(client, plan),
         nodes::check(client, plan, is_new),
-        cni::check(client, plan.egress_gateway),
-        async { if plan.egress_gateway { server::check_service_cidrs(client).await } else { None } },
+        async {
+            if plan.egress_cilium {
+                vec![cilium::check_gateway(client).await]
+            } else {
+                Box::pin(cni::check(client, plan.egress_gateway)).await
+            }
+        },
+        async {
+            if plan.egress_gateway && !plan.egress_cilium { server::check_service_cidrs(client).await } else { None }
+        },
         Box::pin(bgp::check(client, plan)),
     );
     storage.required &= is_new;

@@ -25,6 +25,8 @@ pub struct Plan {
     pub ipam: bool,
     /// `agent.enabled` and `agent.egressGateway`
     pub egress_gateway: bool,
+    /// `agent.egressCilium`
+    pub egress_cilium: bool,
 }
 
 /// The source of the replicas' volumes.
@@ -51,6 +53,7 @@ impl Default for Plan {
             agent_node_selector: BTreeMap::new(),
             ipam: false,
             egress_gateway: false,
+            egress_cilium: false,
         }
     }
 }

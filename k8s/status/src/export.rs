@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_k8s_objects::cilium;
 use holdfast_k8s_objects::opaque_fields::OpaqueFields;
 use holdfast_k8s_objects::reasons::ConditionReason;
 use holdfast_k8s_objects::steering::Steering;
@@ -131,8 +132,9 @@ fn drop_defaults<const N: usize>(all: [(&'static str, String, &str); N]) -> BTre
 /// Every pool and Egress of the ledger. `cluster` is the id of the Raft cluster.
 pub fn list(ledger: &Ledger, cluster: &str) -> List {
     let tables = ledger.tables();
-    let mut items: Vec<Exported> =
-        tables.egresses().iter().map(|(name, row)| export_egress(ledger, name, row, cluster)).collect();
+    // The Egress of a Cilium policy is no object that could be applied. Its IP is in the policy.
+    let egresses = tables.egresses().iter().filter(|(name, _)| cilium::policy_name(name).is_none());
+    let mut items: Vec<Exported> = egresses.map(|(name, row)| export_egress(ledger, name, row, cluster)).collect();
     let of_kind = |kind| tables.pools().iter().filter(move |(id, _)| id.kind == kind);
     items.extend(of_kind(PoolKind::ExternalIpPool).map(|(id, row)| export_external_ip_pool(ledger, id, row, cluster)));
     items.extend(of_kind(PoolKind::IpPool).map(|(id, row)| export_ip_pool(ledger, id, row, cluster)));

@@ -10,6 +10,7 @@
 //! | `selected_pods` | adds the Pod count to an Egress's `status` |
 //! | `steering` | shows the destinations and the balance of an Egress |
 //! | `reservation` | builds a Reservation's `status` |
+//! | `ipam_claim` | builds an IPAMClaim's `status` |
 //! | `completion` | completes a `status` from the live object, and decides whether to write it |
 //! | `awaited` | classifies a status update by who is waiting for it |
 //! | `size` | truncates an oversized `status` |
@@ -22,6 +23,7 @@ mod completion;
 mod egress;
 mod egress_addresses;
 mod export;
+mod ipam_claim;
 mod listed_address;
 mod pool;
 mod realised;
@@ -44,6 +46,7 @@ pub use egress_addresses::{
     SpecDiff, addresses_were_chosen, chosen_address_was_removed, compare, drop_replaced_choices,
 };
 pub use export::{Exported, List, Metadata, Whole, egress_annotations, list, pool_annotations};
+pub use ipam_claim::{claim_status, is_claim_unallocated};
 pub use listed_address::{ListedAddress, ListedPod, listed_items};
 pub use pool::{
     external_ip_pool_spec, external_ip_pool_status, ip_pool_spec, ip_pool_status, pool_changed, pool_entries,

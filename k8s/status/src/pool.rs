@@ -36,6 +36,9 @@ pub fn pool_entries(ledger: &Ledger, row: &PoolRow, after: Option<IpAddr>, limit
 
 fn build_address_state(ledger: &Ledger, address: IpAddr, grant: &GrantRow) -> IpAddressState {
     let (phase, owner) = match &grant.holder {
+        Holder::Ordinal { id, .. } if id.claim_name().is_some() => {
+            ("Allocated", Owner { name: Some(id.describe_owner().into()), ..Owner::default() })
+        }
         Holder::Ordinal { id, ordinal, .. } => {
             let pod = ledger.pod_using(address).as_ref().map(pod_owner);
             let (name, namespace) = (id.name.clone(), id.namespace.clone());

@@ -50,6 +50,11 @@ impl Accepted {
                 accepted.exclude = row.map(|_| excluded.unwrap_or_default());
                 accepted.tenants = row.map(|row| row.wanted.tenants.clone());
             }
+            Object::IpamClaim(_) => {
+                let row = tables.reservations().get(&StatefulSetId::for_claim(&metadata.namespace(), &metadata.name));
+                let row = row.filter(|row| row.uid == uid(Kind::IpamClaim, metadata) && row.waiting.is_none());
+                accepted.fixed = row.and_then(|row| Some(row.spec.as_ref()?.fixed.clone()));
+            }
             _ => {}
         }
         accepted

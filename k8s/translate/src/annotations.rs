@@ -69,6 +69,10 @@ pub const DELETE_IN_USE: &str = "holdfast.dev/delete-in-use";
 pub const ALLOWED_POOLS: &str = "holdfast.dev/allowed-pools";
 /// Whether a pool records the addresses that running Pods have from another IPAM.
 pub const IMPORT: &str = "holdfast.dev/import";
+/// The pool from which a Cilium policy gets its egress IP.
+pub const EXTERNAL_IP_POOL: &str = "holdfast.dev/external-ip-pool";
+/// The egress IP of a Cilium policy.
+pub const EGRESS_IP: &str = "holdfast.dev/egress-ip";
 
 /// The maximum length of a Namespace selector, in bytes.
 pub const SELECTOR_MAX: usize = 1_024;
@@ -98,7 +102,7 @@ pub fn names() -> impl Iterator<Item = &'static str> {
 
 /// Every supported annotation, with its valid locations and their description. Fixed addresses are valid on Pods only
 /// for Antrea's agents, so that they cause no warning in mode `antrea`.
-const SUPPORTED: [(&str, &[Site], &str); 21] = [
+const SUPPORTED: [(&str, &[Site], &str); 23] = [
     (
         POOLS,
         &[Site::PodTemplate, Site::Object(Kind::Pod), Site::Object(Kind::Namespace)],
@@ -124,6 +128,8 @@ const SUPPORTED: [(&str, &[Site], &str); 21] = [
     (SOURCE_PORTS, &[Site::Object(Kind::Egress)], "Egresses"),
     (DELETE_IN_USE, POOL_KINDS, "IPPools and ExternalIPPools"),
     (ALLOWED_POOLS, &[Site::Object(Kind::Namespace)], "Namespaces"),
+    (EXTERNAL_IP_POOL, &[Site::Object(Kind::CiliumPolicy)], "CiliumEgressGatewayPolicies"),
+    (EGRESS_IP, &[Site::Object(Kind::CiliumPolicy)], "CiliumEgressGatewayPolicies"),
 ];
 
 fn split_prefix(name: &str) -> Option<(&str, &str)> {

@@ -5,13 +5,15 @@
 //! gets the lower addresses: by `creationTimestamp`, then name. Objects without a timestamp follow in input order.
 //!
 //! The meaning of each field and annotation is documented in the module that reads it: [`annotations`], `namespace`,
-//! `networks`, `pool`, `node`, `pod`, `stateful_set`, `egress`, `steering`.
+//! `networks`, `pool`, `node`, `pod`, `stateful_set`, `ipam_claim`, `egress`, `steering`, `cilium`.
 //! The tests start from manifests, so they are in `k8s/manifests/tests/translate`.
 
 mod accepted;
 pub mod annotations;
+mod cilium;
 pub mod duration;
 mod egress;
+mod ipam_claim;
 mod namespace;
 mod networks;
 mod node;
@@ -35,7 +37,9 @@ use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{Action, Command, Name, PoolId, PoolKind, Source, Tables};
 
 pub use accepted::Accepted;
+pub use cilium::{CiliumRequest, is_managed_policy, parse_cilium_request};
 pub use egress::{egress_selectors, parse_steering_leniently, shared_with};
+pub use ipam_claim::{ClaimReference, is_claim_with_addresses};
 pub use networks::ObjectLookup;
 #[doc(hidden)]
 #[deprecated = "use `ObjectLookup`"]
@@ -62,7 +66,7 @@ use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::problem::FieldProblem;
 use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_k8s_objects::steering::Balance;
-use holdfast_k8s_objects::{LabelSelector, Namespace, Object, ObjectRef};
+use holdfast_k8s_objects::{Kind, LabelSelector, Namespace, Object, ObjectRef};
 
 use networks::ManifestLookup;
 use uid::uid;
@@ -160,6 +164,13 @@ pub fn translate_among(
             None
         }
         Object::Network(_) => None,
+        Object::IpamClaim(claim) => {
+            ipam_claim::translate_claim(claim, namespace, &accepted, lookup, &mut diagnostics).map(Action::Reserve)
+        }
+        Object::CiliumPolicy(policy) => {
+            cilium::check_policy(policy, &mut diagnostics);
+            None
+        }
         Object::IpPool(pool) => {
             diagnostics.parse_or_fallback(
                 &pool.metadata.annotations,
@@ -225,7 +236,8 @@ pub fn plan_with_existing_reservations<'a>(
         let metadata = object.metadata();
         let created = metadata.creation_timestamp;
         // The name decides only between timestamps: the sort is stable, and keeps the reading order of the rest.
-        (object.kind(), created.is_none(), created, created.map(|_| metadata.name.clone()))
+        let kind = if is_claim_with_addresses(object) { Kind::Pod } else { object.kind() };
+        (kind, created.is_none(), created, created.map(|_| metadata.name.clone()))
     });
     let namespaces: BTreeMap<&Name, &Namespace> = objects
         .iter()
@@ -307,12 +319,13 @@ fn order_pods_after_templates(commands: Vec<Command>, named: &BTreeMap<usize, Ve
     ranked.into_iter().map(|(_, command)| command).collect()
 }
 
-/// The ledger ID and UID under which an object is declared. `None` for a Namespace, a network or a terminated Pod.
+/// The ledger ID and UID under which an object is declared. `None` if the ledger records nothing under its name.
 pub fn declared(object: &Object) -> Option<(ObjectId, Name)> {
     let metadata = object.metadata();
     let name = metadata.name.clone();
     let id = match object {
-        Object::Namespace(_) | Object::Network(_) => return None,
+        Object::Namespace(_) | Object::Network(_) | Object::CiliumPolicy(_) => return None,
+        Object::IpamClaim(_) => ObjectId::Reservation(ipam_claim::claim_id(metadata)),
         Object::Pod(pod) if pod::is_gone(pod) => return None,
         Object::IpPool(_) => ObjectId::Pool(PoolId { kind: PoolKind::IpPool, name }),
         Object::ExternalIpPool(_) => ObjectId::Pool(PoolId { kind: PoolKind::ExternalIpPool, name }),

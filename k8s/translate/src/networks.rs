@@ -11,7 +11,7 @@ use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::network::{DEFAULT_NETWORK, IPAM_TYPE, NETWORK_STATUS, NETWORKS, Selection, main_plugin};
 use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_k8s_objects::spelling::closest_match;
-use holdfast_k8s_objects::{IpPool, Kind, Object, ObjectMeta};
+use holdfast_k8s_objects::{IpPool, Kind, Network, Object};
 use holdfast_statemachine::command::StatefulSetId;
 use holdfast_statemachine::{Family, Mode, Name, Range, address, pool_spec};
 use serde::Deserialize;
@@ -29,6 +29,11 @@ pub trait ObjectLookup {
 
     /// Whether networks are read at all, so that one which is missing deserves a warning.
     fn has_networks(&self) -> bool;
+
+    /// The networks of all Namespaces for which `is_wanted` is true.
+    fn find_networks(&self, _is_wanted: &dyn Fn(&Network) -> bool) -> Vec<Network> {
+        Vec::new()
+    }
 
     /// Whether the ledger has a declaration of this reservation.
     fn is_reserved(&self, _: &StatefulSetId) -> bool {
@@ -53,6 +58,15 @@ impl ObjectLookup for BTreeMap<Key, &Object> {
         self.get(key).map(|object| (*object).clone())
     }
 
+    fn find_networks(&self, is_wanted: &dyn Fn(&Network) -> bool) -> Vec<Network> {
+        let networks =
+            self.range(Key::cluster(Kind::Network, Name::default())..).map_while(|(_, object)| match object {
+                Object::Network(network) => Some(&**network),
+                _ => None,
+            });
+        networks.filter(|it| is_wanted(it)).cloned().collect()
+    }
+
     fn has_networks(&self) -> bool {
         true
     }
@@ -69,6 +83,10 @@ impl ObjectLookup for ManifestLookup<'_> {
         self.objects.object(key)
     }
 
+    fn find_networks(&self, is_wanted: &dyn Fn(&Network) -> bool) -> Vec<Network> {
+        self.objects.find_networks(is_wanted)
+    }
+
     fn has_networks(&self) -> bool {
         true
     }
@@ -79,7 +97,7 @@ impl ObjectLookup for ManifestLookup<'_> {
 }
 
 /// The IPAM plugin of a network.
-enum NetworkIpam {
+pub(super) enum NetworkIpam {
     /// `holdfast-ipam`, with its pools.
     Ours(Vec<Name>),
     Other,
@@ -128,7 +146,7 @@ impl Layout {
         let mut without_pools = Vec::new();
         for (at, one) in selected.iter().enumerate().filter(|(_, one)| !one.names_addresses()) {
             let label = choose_label(&selected, at, set, lookup);
-            let mut pools = match read_ipam(one, lookup) {
+            let mut pools = match find_network(one, lookup).and_then(|network| parse_ipam(&network)) {
                 Ok(NetworkIpam::Ours(pools)) => pools,
                 Ok(NetworkIpam::Other) => continue,
                 Ok(NetworkIpam::Unknown) => {
@@ -257,20 +275,9 @@ pub(super) fn find_misspelt_key(all: &BTreeMap<Name, Name>) -> Option<(&Name, &'
     all.keys().filter(|key| !is_known(key)).find_map(|key| Some((key, closest_match(key, missing.clone())?)))
 }
 
-/// Warns of a VM's Pod that expects an `IPAMClaim` to keep its IP on one of our networks.
-pub(super) fn warn_of_claims(pod: &ObjectMeta, lookup: &dyn ObjectLookup, diagnostics: &mut Diagnostics) {
-    let selected = Selection::all(&pod.annotations, &pod.namespace()).unwrap_or_default();
-    let is_ignored =
-        |it: &&Selection| !it.claim.is_empty() && matches!(read_ipam(it, lookup), Ok(NetworkIpam::Ours(_)));
-    if let Some(Selection { name, .. }) = selected.iter().find(is_ignored) {
-        let text = format!("ipam-claim-reference has no effect on network {name}: the IP is released with this Pod");
-        diagnostics.warn(EventReason::AnnotationIgnored, text);
-    }
-}
-
 /// A network whose IPAM configuration cannot be used.
 #[derive(Debug, thiserror::Error)]
-enum NetworkError {
+pub(super) enum NetworkError {
     #[error("{0} was not found, or may not be read")]
     NotFound(Key),
     #[error("spec.config of {0} is not JSON: {1}")]
@@ -283,11 +290,16 @@ enum NetworkError {
     Pools { key: Key, value: String, allowed: String },
 }
 
-fn read_ipam(one: &Selection, lookup: &dyn ObjectLookup) -> Result<NetworkIpam, NetworkError> {
+pub(super) fn find_network(one: &Selection, lookup: &dyn ObjectLookup) -> Result<Box<Network>, NetworkError> {
     let key = Key { kind: Kind::Network, namespace: one.namespace.clone(), name: one.name.clone() };
-    let Some(Object::Network(network)) = lookup.object(&key) else {
-        return Err(NetworkError::NotFound(key));
-    };
+    match lookup.object(&key) {
+        Some(Object::Network(network)) => Ok(network),
+        _ => Err(NetworkError::NotFound(key)),
+    }
+}
+
+pub(super) fn parse_ipam(network: &Network) -> Result<NetworkIpam, NetworkError> {
+    let key = Key { kind: Kind::Network, namespace: network.metadata.namespace(), name: network.metadata.name.clone() };
     let mut config = network.config().map_err(|error| NetworkError::Json(key.clone(), error))?;
     let Some(ipam) = main_plugin(&mut config).map(|plugin| &plugin["ipam"]) else { return Ok(NetworkIpam::Unknown) };
     match ipam["type"].as_str().unwrap_or_default() {

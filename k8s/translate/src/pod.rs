@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::launcher::Launcher;
 use holdfast_k8s_objects::network::Selection;
 use holdfast_k8s_objects::problem::FieldProblem;
 use holdfast_k8s_objects::reasons::EventReason;
@@ -12,7 +13,8 @@ use holdfast_statemachine::command::{Grant, Labels, Owner, OwnerRef, PodOwner, R
 use holdfast_statemachine::{Action, Family, Millis, Name, PoolKind, address};
 
 use super::annotations;
-use super::networks::{self, Layout, ObjectLookup, ReservedNetwork};
+use super::ipam_claim::{ClaimReference, list_pod_claims};
+use super::networks::{Layout, ObjectLookup, ReservedNetwork};
 use super::translated::Warning;
 use super::uid::uid;
 use super::validation::Diagnostics;
@@ -82,7 +84,7 @@ pub(super) fn translate_pod(
         let owner = OwnerRef::Pod(metadata.namespace(), metadata.name.clone());
         return Some(Action::ReleaseGrant(ReleaseGrant { owner, uid, revision: None }));
     }
-    networks::warn_of_claims(metadata, lookup, diagnostics);
+    list_pod_claims(metadata, lookup, diagnostics);
     let key = annotations::POOLS;
     let own = diagnostics.parse_or_last_accepted("metadata", &metadata.annotations, key, annotations::pools, None);
     let set = owning_stateful_set(metadata)?;
@@ -143,6 +145,10 @@ pub struct PodRequest {
     pub reservations: Vec<StatefulSetId>,
     /// Its StatefulSet, if that lacks one of the Pod's networks, and so may be older than the Pod.
     pub lacking: Option<StatefulSetId>,
+    /// The IPAMClaims of its interfaces.
+    pub claims: Vec<ClaimReference>,
+    /// Its VM, if it runs one.
+    pub launcher: Option<Launcher>,
 }
 
 /// Reads a Pod's address request from its annotations and its Namespace's.
@@ -186,9 +192,20 @@ pub fn pod_request_with_networks(
         )
     };
     let addresses = ordinal.is_none().then(fixed).flatten().unwrap_or_default();
+    let (claims, launcher) = (list_pod_claims(metadata, lookup, &mut diagnostics), Launcher::from_pod(metadata));
     diagnostics.finish(None)?;
     let namespace_labels = namespace::labels(&metadata.namespace(), Some(within));
-    Ok(PodRequest { uid: uid(Kind::Pod, metadata), pools, ordinal, addresses, namespace_labels, reservations, lacking })
+    Ok(PodRequest {
+        uid: uid(Kind::Pod, metadata),
+        pools,
+        ordinal,
+        addresses,
+        namespace_labels,
+        reservations,
+        lacking,
+        claims,
+        launcher,
+    })
 }
 
 /// Builds the grant that binds a Pod to its ordinal, with the addresses that it reports: R25.8.

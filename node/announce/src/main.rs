@@ -32,9 +32,20 @@ fn handle_add(call: &Call) -> Result<Value, Error> {
     let (interface, netns) = (variable("CNI_IFNAME")?, variable("CNI_NETNS")?);
     let addresses: Vec<IpAddr> = call.previous_addresses(&interface)?.iter().map(IpNet::addr).collect();
     let directory = Directory(call.field::<Option<PathBuf>>(&["agentDir"])?.unwrap_or(Directory::DEFAULT.into()));
-    let hosts = probe_and_announce(&netns, &interface, &addresses, read_probe_timeout(call)?)
+    let wait = read_probe_timeout(call)?;
+    if is_migration_target(&directory) {
+        return Ok(call.config["prevResult"].clone());
+    }
+    let hosts = probe_and_announce(&netns, &interface, &addresses, wait)
         .map_err(|error| Code::Io.because(format!("cannot announce addresses on {interface} in {netns}: {error}")))?;
     if hosts.is_empty() { Ok(call.config["prevResult"].clone()) } else { Err(report_conflict(&directory, &hosts)) }
+}
+
+/// A VM that migrates still runs on the source, which would answer a probe and must keep its traffic. The VM announces
+/// itself when it has moved.
+fn is_migration_target(directory: &Directory) -> bool {
+    let record = Call::attachment().ok().and_then(|id| directory.record(&id).ok()?);
+    record.is_some_and(|record| record.is_migration_target)
 }
 
 /// How long to probe. `None` if the probe is turned off.

@@ -61,7 +61,15 @@ impl Node {
         let pod = Pod { namespace: "shop".into(), name: "db-0".into(), uid: "u".into() };
         let add = Add { id, pod, network: network.into(), netns: netns.into(), pools: vec![], requested: vec![] };
         let addresses = serde_json::from_value(ips()).expect("addresses");
-        let record = Record { add, addresses, boot: "1".into(), began, recorded: true, unseen_netns: None };
+        let record = Record {
+            add,
+            addresses,
+            boot: "1".into(),
+            began,
+            recorded: true,
+            unseen_netns: None,
+            is_migration_target: false,
+        };
         std::fs::create_dir_all(self.0.journal()).expect("a folder");
         std::fs::write(file, json!(record).to_string()).expect("writes");
     }

@@ -113,9 +113,9 @@ impl Task {
             let (error, failed) = match attempt {
                 Ok(mut session) => {
                     info!(peer = %peering.address, "the BGP session is established");
-                    let lacks_restart_helper = !session.capabilities.graceful_restart;
+                    let has_no_restart_helper = !session.capabilities.graceful_restart;
                     self.set_status(&BgpPeerStatus {
-                        lacks_restart_helper,
+                        has_no_restart_helper,
                         ..self.build_status(State::Established, "")
                     });
                     let began = Instant::now();

@@ -79,7 +79,7 @@ pub struct AdvertisingStatus {
     pub faults: [Option<String>; 2],
     pub peers: Vec<BgpPeerStatus>,
     /// Whether a router would drop the routes of hosted IPs while the agent restarts.
-    pub lacks_restart_helper: bool,
+    pub has_no_restart_helper: bool,
 }
 
 /// The data plane's handle to the advertiser.
@@ -171,8 +171,8 @@ impl Advertiser {
         });
         let has_routes =
             |peer: &BgpPeerStatus| hosted.iter().any(|(it, _)| Family::from_address(*it).pick(peer.ipv4, peer.ipv6));
-        let lacks_restart_helper = peers.iter().any(|peer| peer.lacks_restart_helper && has_routes(peer));
-        AdvertisingStatus { link: self.link_name().map(str::to_owned), faults, peers, lacks_restart_helper }
+        let has_no_restart_helper = peers.iter().any(|peer| peer.has_no_restart_helper && has_routes(peer));
+        AdvertisingStatus { link: self.link_name().map(str::to_owned), faults, peers, has_no_restart_helper }
     }
 
     pub fn yield_routers(&self, routers: BTreeSet<IpAddr>) {

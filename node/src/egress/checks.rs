@@ -68,6 +68,8 @@ enum NodeFault<'a> {
          /etc/firewalld/firewalld.conf (or IPv6_rpfilter=loose from firewalld 2.2), and restart it"
     )]
     StrictFirewalld,
+    #[error("the agent runs with --egress-cilium, so it applies no Egress: use a CiliumEgressGatewayPolicy instead")]
+    CiliumMode,
 }
 
 fn suggest_gateway_fix(vlan: Option<u16>) -> String {
@@ -93,7 +95,13 @@ impl Plan<'_> {
                 .filter(|(address, pod)| pod.is_selected() && Family::from_address(*address) == family);
             let uses_tunnel = pods.map(|(_, pod)| pod.egress_nodes().next().is_some()).max();
             uses_tunnel
-                .and_then(|it| check_family(family, it, settings).err())
+                .and_then(|it| {
+                    if self.options.is_cilium_mode {
+                        Some(NodeFault::CiliumMode)
+                    } else {
+                        self.check_family(family, it, settings).err()
+                    }
+                })
                 .map(|fault| fault.to_string())
                 .unwrap_or_default()
         });
@@ -116,7 +124,15 @@ impl Plan<'_> {
             unserved_pools: unserved.collect(),
             ipv4_fault,
             ipv6_fault,
-            warnings: warning.into_iter().chain(unfenced).chain(self.check_pod_cidrs()).collect(),
+            warnings: warning
+                .into_iter()
+                .chain(unfenced)
+                .chain(if self.options.is_cilium_mode {
+                    self.check_cilium_masquerading()
+                } else {
+                    self.check_pod_cidrs()
+                })
+                .collect(),
             tunnel_port: self.options.tunnel_port.into(),
             except: self.options.except.iter().map(IpNet::to_string).collect(),
             bridged_pods: bridged.map(|(address, _)| address.to_string()).collect(),
@@ -142,6 +158,22 @@ impl Plan<'_> {
         Some(format!(
             "Pod IP {pod} is not exempt, so selected Pods reach it from their egress IP: add the CNI's Pod CIDR to the \
              agents' --egress-except"
+        ))
+    }
+
+    /// Cilium masquerades to one address of each link, and may prefer an egress IP to the link's own: a public one to a
+    /// private one, and on a link without the Node's IP the lowest (`getAddressesFromDevice`).
+    fn check_cilium_masquerading(&self) -> Option<String> {
+        let is_beside_node_ip = |address: IpAddr| {
+            self.network
+                .node_addresses()
+                .any(|it| it.network.contains(&address) && self.own_ips.contains(&it.network.addr()))
+        };
+        let (address, exit) = self.exits.iter().find(|(it, exit)| !exit.is_routed && !is_beside_node_ip(**it))?;
+        Some(format!(
+            "egress IP {address} is not in the subnet of the Node's IP, so Cilium may masquerade other Pods to it on {}: \
+             check the primary address in `cilium-dbg shell -- db/show node-addresses`",
+            self.network.links.get(&exit.link)?.name
         ))
     }
 
@@ -179,7 +211,7 @@ impl Plan<'_> {
         if family == Family::V6 && of_link(route_link, "disable_ipv6") == Some(1) {
             return Err(NodeFault::Ipv6Disabled { link: route_link });
         }
-        check_family(family, true, settings)?;
+        self.check_family(family, true, settings)?;
         let routes = network.main_routes.iter().filter(|it| Family::from_address(it.destination.addr()) == family);
         let routes = routes.filter(|it| it.gateway.is_some() || it.destination.prefix_len() == 0);
         let links: BTreeSet<_> = routes.filter(|it| leaves_cluster(it, &self.internal)).map(|it| it.link).collect();
@@ -190,8 +222,8 @@ impl Plan<'_> {
             return Err(NodeFault::NoRoute { version });
         }
         // A reply may come in by any of them.
-        if let Some(name) = working.into_iter().find(|it| family == Family::V4 && of_link(it, "forwarding") == Some(0))
-        {
+        let forwards_ipv4 = family == Family::V4 && !self.options.is_cilium_mode;
+        if let Some(name) = working.into_iter().find(|it| forwards_ipv4 && of_link(it, "forwarding") == Some(0)) {
             return Err(NodeFault::LinkForwardingOff { link: name });
         }
         settings.advertising.faults[family.pick(0, 1)]
@@ -215,10 +247,11 @@ impl Plan<'_> {
         if let Some(gateway) = pool.gateway.filter(|it| settings.silent_gateways.contains(&it.addr().to_string())) {
             return Err(NodeFault::GatewayUnreachable { gateway: gateway.addr(), link: name, vlan: pool.vlan });
         }
-        check_family(family, true, settings)?;
+        self.check_family(family, true, settings)?;
         let defaults = self.network.main_routes.iter().filter(|it| it.destination == family.default_route());
         let is_second = defaults.map(|route| route.link != link).min() == Some(true);
         match family {
+            Family::V4 if self.options.is_cilium_mode => Ok(()),
             Family::V4 if of_link(name, "forwarding") == Some(0) => Err(NodeFault::LinkForwardingOff { link: name }),
             Family::V4 if is_second && of_link(name, "rp_filter").max(of_link("all", "rp_filter")) == Some(1) => {
                 Err(NodeFault::StrictRpFilter { link: name })
@@ -235,6 +268,32 @@ impl Plan<'_> {
             _ => Ok(()),
         }
     }
+
+    /// Checks what the agent's own forwarding needs.
+    fn check_family<'a>(
+        &self,
+        family: Family,
+        uses_tunnel: bool,
+        settings: &Settings<'a>,
+    ) -> Result<(), NodeFault<'a>> {
+        if self.options.is_cilium_mode {
+            return Ok(());
+        }
+        if let Some(error) = settings.tunnel_error.filter(|_| uses_tunnel) {
+            return Err(NodeFault::Tunnel(error));
+        }
+        // IPv4 forwards by the setting of the incoming link, and IPv6 by the global one.
+        let link = if uses_tunnel && family == Family::V4 { Some(tunnel::NAME) } else { None };
+        let names =
+            ["all"].into_iter().chain(link).map(|link| format!("{}/conf/{link}/forwarding", sysctl_directory(family)));
+        match names.into_iter().find(|name| (settings.sysctl)(name) == Some(0)) {
+            Some(name) => Err(NodeFault::ForwardingOff { key: name.replace('/', ".") }),
+            None if uses_tunnel && family == Family::V6 && settings.has_strict_firewalld => {
+                Err(NodeFault::StrictFirewalld)
+            }
+            None => Ok(()),
+        }
+    }
 }
 
 /// The name of a link's IPv4 setting for sysctl(8), where a slash stands for a dot.
@@ -244,19 +303,4 @@ fn sysctl_key(link: &str, setting: &str) -> String {
 
 fn sysctl_directory(family: Family) -> &'static str {
     family.pick("ipv4", "ipv6")
-}
-
-fn check_family<'a>(family: Family, uses_tunnel: bool, settings: &Settings<'a>) -> Result<(), NodeFault<'a>> {
-    if let Some(error) = settings.tunnel_error.filter(|_| uses_tunnel) {
-        return Err(NodeFault::Tunnel(error));
-    }
-    // IPv4 forwards by the setting of the incoming link, and IPv6 by the global one.
-    let link = if uses_tunnel && family == Family::V4 { Some(tunnel::NAME) } else { None };
-    let names =
-        ["all"].into_iter().chain(link).map(|link| format!("{}/conf/{link}/forwarding", sysctl_directory(family)));
-    match names.into_iter().find(|name| (settings.sysctl)(name) == Some(0)) {
-        Some(name) => Err(NodeFault::ForwardingOff { key: name.replace('/', ".") }),
-        None if uses_tunnel && family == Family::V6 && settings.has_strict_firewalld => Err(NodeFault::StrictFirewalld),
-        None => Ok(()),
-    }
 }

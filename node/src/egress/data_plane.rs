@@ -114,6 +114,7 @@ impl DataPlane {
         let (route, netfilter) = (Netlink::open_route()?, Netlink::open_netfilter()?);
         let (network, tables) = (Network::read(&route)?, KernelTable::read(&netfilter, INET)?);
         state.readings().has_inherited = !tables.is_empty();
+        state.readings().is_cilium_mode = options.is_cilium_mode;
         let mut reporter = Reporter::new(statuses, state.clone());
         reporter.send_status(&claims, &network, Vec::new());
         Ok(DataPlane {
@@ -208,7 +209,7 @@ impl DataPlane {
                 debounce = now.elapsed().max(if error.is_some() && !retries { RETRY_INTERVAL } else { DEBOUNCE });
                 self.reporter.next.report.trouble = error.clone().filter(|_| !retries).unwrap_or_default();
                 self.reporter.next.report.lacks_rules = error.is_some() && !retries && self.written.is_none();
-                if let Some(targets) = self.written.take()
+                if let Some(targets) = self.written.take().filter(|_| !self.options.is_cilium_mode)
                     && monitor.send_replace(Some(Arc::new(targets))).is_none()
                     && let Err(error) = tables::pin_nat_hooks(&self.netfilter)
                 {
@@ -286,6 +287,9 @@ impl DataPlane {
     }
 
     fn export_connections(&self, addresses: &BTreeSet<IpAddr>, orders: &DesiredState) -> io::Result<Vec<v1::HandOver>> {
+        if self.options.is_cilium_mode {
+            return Ok(Vec::new());
+        }
         let is_local = |pod| orders.routes.get(&pod).is_some_and(|it| it.node == self.node);
         self.state.time_step("conntrack", || hand_over::export_connections(&self.netfilter, addresses, is_local))
     }
@@ -297,6 +301,9 @@ impl DataPlane {
         }
         let kept = if self.is_leased { self.claims.inherited() } else { BTreeSet::new() };
         self.claims.reconcile_addresses(&self.route, &self.network, &kept)?;
+        if self.options.is_cilium_mode {
+            return Ok(());
+        }
         self.cold_start.restore_tables(&self.netfilter, &self.options, &self.network, &self.state)
     }
 
@@ -323,19 +330,24 @@ impl DataPlane {
         let taken: Vec<_> = self.claims.all.iter().filter(|(_, it)| is_clear(it)).map(|(it, _)| *it).collect();
         let failpoints = (!taken.is_empty()).then(|| self.failpoints.clone());
         let reach = |step| failpoints.iter().for_each(|it| it.stop_if_set(step));
-        let handed = std::mem::take(&mut orders.hand_overs);
+        let (handed, forwards) = (std::mem::take(&mut orders.hand_overs), !self.options.is_cilium_mode);
         let mut plan = Plan::new(&self.node, &self.options, orders, &self.network, exits);
         plan.full_blocks.clone_from(&self.full_blocks);
-        if !handed.is_empty() {
+        if forwards && !handed.is_empty() {
             state.time_step("conntrack", || {
                 hand_over::import_connections(&self.netfilter, &plan, handed.into_values().flatten())
             })?;
             reach("imported");
         }
 
-        self.sweeper.record_outdated(&self.netfilter, &plan)?;
-        let (changes, mtu, deselected) =
-            (self.netfilter.changes(), ways.tunnel.as_ref().ok(), self.sweeper.deselected_traffic(&plan));
+        if forwards {
+            self.sweeper.record_outdated(&self.netfilter, &plan)?;
+        }
+        let (changes, mtu, deselected) = (
+            self.netfilter.changes(),
+            ways.tunnel.as_ref().and_then(|it| it.as_ref().ok()),
+            self.sweeper.deselected_traffic(&plan),
+        );
         let write = |deselected| {
             state.time_step("tables", || tables::write_tables(&self.netfilter, &plan, mtu.copied(), deselected))
         };
@@ -372,7 +384,9 @@ impl DataPlane {
             info!(addresses = ?taken, "carried");
         }
 
-        state.time_step("conntrack", || self.sweeper.sweep(&self.netfilter, &plan))?;
+        if forwards {
+            state.time_step("conntrack", || self.sweeper.sweep(&self.netfilter, &plan))?;
+        }
         if deselected.keys().any(|pod| plan.is_bridged(*pod)) {
             write(&ruleset::SelectedTraffic::new())?;
         }
@@ -380,7 +394,7 @@ impl DataPlane {
             self.reporter.record_plan(&self.node, &plan, self.dequeued);
         }
         self.is_settled = !has_leftovers;
-        if plan.orders.awaits_pods {
+        if forwards && plan.orders.awaits_pods {
             self.holds.renew(&self.netfilter, |source| plan.pods.contains_key(&source), Instant::now())?;
         }
         self.gateways.set_targets(plan.gateways_to_probe());
@@ -389,15 +403,15 @@ impl DataPlane {
             has_strict_firewalld: nft::has_reverse_path_filter(&self.netfilter, FIREWALLD)?,
             silent_gateways: &self.gateways.unreachable(),
             advertising: self.claims.advertiser.status(Instant::now()),
-            tunnel_error: ways.tunnel.as_ref().err(),
+            tunnel_error: ways.tunnel.as_ref().and_then(|it| it.as_ref().err()),
             vlan_errors: &ways.vlan_errors,
         };
-        state.readings().lacks_restart_helper = settings.advertising.lacks_restart_helper;
+        state.readings().has_no_restart_helper = settings.advertising.has_no_restart_helper;
         let health = self.reporter.next.report.health.insert(plan.check_health(&self.node, &settings));
         health.warnings.extend(
             self.last_flush.filter(|at| at.elapsed() < FLUSH_WARNING_DURATION).map(|_| FLUSH_MESSAGE.to_owned()),
         );
-        tables::read_counters(&self.netfilter, &plan, &state).and(ways.tunnel).and(links)
+        tables::read_counters(&self.netfilter, &plan, &state).and(ways.tunnel.transpose()).and(links)
     }
 
     /// Fails while the link of an IP has no carrier, even after the IP has moved, so that the IP does not return.

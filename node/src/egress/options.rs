@@ -10,6 +10,8 @@ use crate::netlink::{route_link, tunnel};
 #[derive(Clone, Debug, Default)]
 #[allow(clippy::struct_excessive_bools, reason = "each is a flag of its own")]
 pub struct GatewayOptions {
+    /// Whether the agent only hosts IPs, and Cilium routes and SNATs to them. There is no tunnel, and so no witness.
+    pub is_cilium_mode: bool,
     /// The interface of egress IPs that lie in no interface's subnet, and the trunk of VLANs.
     pub interface: Option<String>,
     /// The link on which the Node's own routing daemon finds the routed addresses. It is created if it is missing.
@@ -58,6 +60,11 @@ impl RouteClass {
 impl GatewayOptions {
     /// The links that the agent creates for other purposes, and so cannot be the `route_link`.
     pub const RESERVED_LINKS: [&str; 2] = [tunnel::NAME, route_link::PEER];
+
+    /// Whether the agent takes part in the witness protocol, which runs through the tunnel.
+    pub(super) fn uses_witnesses(&self) -> bool {
+        self.asks_witnesses && !self.is_cilium_mode
+    }
 
     /// Marks count down from the mask, because other programs favour small values.
     pub(super) fn mark_for(&self, route_class: RouteClass) -> u32 {

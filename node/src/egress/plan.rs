@@ -132,7 +132,7 @@ pub struct Plan<'a> {
     /// The outward ports of the uplinks that are bridges.
     pub ports: Links<'a>,
     /// The Node's IPs that are on one of its links.
-    own_ips: Vec<IpAddr>,
+    pub own_ips: Vec<IpAddr>,
     pub full_blocks: BTreeSet<FullBlock>,
 }
 

@@ -58,8 +58,8 @@ pub enum ExitError {
 }
 
 pub struct Routing {
-    /// The tunnel's MTU, or why there is no tunnel.
-    pub tunnel: io::Result<u32>,
+    /// The tunnel's MTU, or why it is missing. `None` in Cilium mode.
+    pub tunnel: Option<io::Result<u32>>,
     /// The exit of each assigned address, or why it has none.
     pub exits: BTreeMap<IpAddr, Result<Exit, ExitError>>,
     /// The error for each VLAN whose link cannot be set up.
@@ -86,26 +86,21 @@ impl Routing {
             route_link::remove(netlink, network)?;
         }
         let route_link = advertised_on.map(|name| route_link::ensure_link(netlink, network, name).map_err(Arc::new));
-        let tunnel =
-            desired_tunnel(network, node, options, orders).and_then(|it| Ok((it.reconcile(netlink, network)?, it.mtu)));
+        let tunnel = if options.is_cilium_mode {
+            // Its routes go with it.
+            tunnel::remove(netlink, network)?;
+            let link = network.link_named(tunnel::NAME);
+            network.our_routes.retain(|route| Some(route.link) != link);
+            None
+        } else {
+            Some(
+                desired_tunnel(network, node, options, orders)
+                    .and_then(|it| Ok((it.reconcile(netlink, network)?, it.mtu))),
+            )
+        };
         let mut tables =
             Tables { netlink, network, options, route_link, vlan_errors, routes: Vec::new(), rules: Vec::new() };
-        let tunnel = tunnel.and_then(|(link, mtu)| {
-            for family in
-                network.node_addresses().map(|it| Family::from_address(it.network.addr())).collect::<BTreeSet<_>>()
-            {
-                tables.add_gateway_routes(RouteClass::TUNNEL, link, tunnel::next_hop(family).into())?;
-                tables.rules.push(MarkRule {
-                    family,
-                    priority: options.rule_priority,
-                    from_link: Some("lo".to_owned()),
-                    mark: options.icmp_error_mark(),
-                    mask: u32::MAX,
-                    table: options.table_for(RouteClass::TUNNEL),
-                });
-            }
-            Ok(mtu)
-        });
+        let tunnel = tunnel.map(|tunnel| tunnel.and_then(|(link, mtu)| tables.add_tunnel_routes(link).map(|()| mtu)));
         let exits = orders.assignments.iter().map(|(address, it)| (*address, tables.add_exit(*address, it))).collect();
         set_rules(netlink, &tables.rules)?;
         let mut unwanted = network.our_routes.iter().filter(|route| !tables.routes.contains(route));
@@ -227,6 +222,22 @@ struct Tables<'a> {
 }
 
 impl Tables<'_> {
+    fn add_tunnel_routes(&mut self, link: u32) -> io::Result<()> {
+        let families = self.network.node_addresses().map(|it| Family::from_address(it.network.addr()));
+        for family in families.collect::<BTreeSet<_>>() {
+            self.add_gateway_routes(RouteClass::TUNNEL, link, tunnel::next_hop(family).into())?;
+            self.rules.push(MarkRule {
+                family,
+                priority: self.options.rule_priority,
+                from_link: Some("lo".to_owned()),
+                mark: self.options.icmp_error_mark(),
+                mask: u32::MAX,
+                table: self.options.table_for(RouteClass::TUNNEL),
+            });
+        }
+        Ok(())
+    }
+
     fn add_exit(&mut self, address: IpAddr, assignment: &v1::Assignment) -> Result<Exit, ExitError> {
         let (network, gateway) = (self.network, assignment.gateway.parse::<IpNet>().ok());
         match (network.node_addresses().find(|it| it.network.addr() == address), assignment.epoch) {
@@ -245,7 +256,7 @@ impl Tables<'_> {
         let vlan = parse_vlan_id(assignment.vlan);
         check_vlan(&self.vlan_errors, vlan)?;
         let link = choose_link(network, self.options, address, gateway, vlan)?;
-        let Some(gateway) = gateway else {
+        let Some(gateway) = gateway.filter(|_| !self.options.is_cilium_mode) else {
             return Ok(Exit { link, route_class: RouteClass::DIRECT, is_routed: false });
         };
         let route_class = self.choose_route_class(link, gateway).ok_or(ExitError::MarksExhausted)?;

@@ -30,6 +30,8 @@ pub struct State {
 
 #[derive(Default)]
 pub(super) struct Readings {
+    /// Whether Cilium handles the Pods' traffic, so that no Pod waits for the tables.
+    pub is_cilium_mode: bool,
     /// Whether the previous agent has left its tables.
     pub has_inherited: bool,
     /// The UID of the Pod that has each address, in tables that were written without a leader.
@@ -50,7 +52,7 @@ pub(super) struct Readings {
     /// Set while the data plane writes a change.
     pub updating_since: Option<Instant>,
     /// Whether a router would drop the routes of hosted IPs while the agent restarts.
-    pub lacks_restart_helper: bool,
+    pub has_no_restart_helper: bool,
     /// The routes of selected Pods, for a new leader.
     pub routes: Vec<v1::PodRoute>,
 }
@@ -111,6 +113,9 @@ impl State {
     /// Waits until the tables contain a Pod. `had_them` means that an earlier sandbox of the Pod had the same
     /// addresses.
     pub async fn wait_for_pod(&self, uid: &str, addresses: &[IpAddr], had_them: bool) {
+        if self.readings().is_cilium_mode {
+            return;
+        }
         let is_inherited = had_them && self.readings().has_inherited;
         let knows =
             |pods: &HashMap<_, String>| addresses.iter().all(|it| pods.get(it).is_some_and(|known| known == uid));

@@ -55,7 +55,7 @@ impl Reporter {
         let later = nodes.range::<str, _>((Excluded(node), Unbounded)).map(|(name, _)| name);
         let neighbours = later.chain(nodes.keys().take_while(|name| name.as_str() < node)).take(NEIGHBOURS);
         let egress_nodes = plan.local_pods().flat_map(|(_, pod)| pod.egress_nodes()).map(str::to_owned);
-        self.next.peers = egress_nodes.chain(neighbours.cloned()).collect();
+        self.next.peers = egress_nodes.chain(neighbours.cloned()).filter(|_| !plan.options.is_cilium_mode).collect();
         self.next.applied = applied;
         let selected = plan.pods.values().filter(|pod| pod.is_selected()).scan(0, |bytes, pod| {
             let mut route = pod.route.clone();

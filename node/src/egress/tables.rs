@@ -9,7 +9,7 @@ use super::plan::Plan;
 use super::ruleset::{self, BRIDGE, INET, SelectedTraffic, TUNNEL};
 use super::state::State;
 use crate::netlink::conntrack;
-use crate::netlink::nft::{self, KernelTable, Transaction};
+use crate::netlink::nft::{self, Count, KernelTable, Transaction};
 use crate::netlink::socket::Netlink;
 
 /// The kernel loads these on demand, unless they are built in.
@@ -20,7 +20,7 @@ pub fn read_fence_checks(netlink: &Netlink) -> io::Result<KernelTable> {
     Ok(KernelTable::read(netlink, fence::TABLE)?.filter_by_name(|name| !fence::is_in_grant_table(name)))
 }
 
-/// Commits the differences, if any. Returns whether the table that steers Pods was missing.
+/// Commits the differences, if any. Returns whether the table that steers Pods was missing, or in Cilium mode the fence.
 pub fn write_tables(
     netlink: &Netlink,
     plan: &Plan,
@@ -37,11 +37,12 @@ pub fn write_tables(
     let inet = KernelTable::read(netlink, INET)?;
     let known: BTreeSet<_> = inet.set_elements("pods").map(|(pod, _)| pod).collect();
     let new_pods = || plan.local_pods().map(|(pod, _)| pod).filter(|pod| !known.contains(pod));
-    let was_missing = inet.is_empty();
+    let forwards = !plan.options.is_cilium_mode;
+    let was_missing = if forwards { inet.is_empty() } else { checks.is_empty() };
     for (id, table, present) in [
-        (INET, Some(plan.build_inet_table(mtu)), inet),
+        (INET, forwards.then(|| plan.build_inet_table(mtu)), inet),
         (TUNNEL, mtu.map(|_| plan.build_tunnel_table()), KernelTable::read(netlink, TUNNEL)?),
-        (BRIDGE, plan.build_bridge_table(deselected), KernelTable::read(netlink, BRIDGE)?),
+        (BRIDGE, plan.build_bridge_table(deselected).filter(|_| forwards), KernelTable::read(netlink, BRIDGE)?),
     ] {
         match table {
             Some(table) => {
@@ -70,6 +71,12 @@ pub fn pin_nat_hooks(netlink: &Netlink) -> io::Result<()> {
 }
 
 pub fn read_counters(netlink: &Netlink, plan: &Plan, state: &State) -> io::Result<()> {
+    if plan.options.is_cilium_mode {
+        // Cilium's traffic passes no counter of ours.
+        let hosted = plan.exits.keys().map(|it| (*it, (plan.orders.assignments[it].egress.clone(), Count::default())));
+        state.readings().sent = hosted.collect();
+        return Ok(());
+    }
     let (inet, bridge) = (nft::read_counters(netlink, INET)?, nft::read_counters(netlink, BRIDGE)?);
     let snat_failures = conntrack::read_insert_failures(netlink)?;
     let sent = plan.orders.assignments.iter().filter_map(|(address, assignment)| {

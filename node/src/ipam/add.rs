@@ -141,13 +141,13 @@ impl AddServer {
         let in_time = timeout(RESPONSE_TIMEOUT.min(self.wait / 2), &mut asking).await.ok();
         if matches!(in_time, None | Some(Err(ControllerError::Unreachable(_))))
             && self.read_refusal().is_none()
-            && let Some(addresses) = adding.reuse_addresses()?
+            && let Some(attached) = adding.reuse_addresses()?
         {
-            return Ok(Ok(("journal", Attached { addresses, pod_uid: request.pod.uid.clone() })));
+            return Ok(Ok(("journal", attached)));
         }
         let answer = if let Some(answer) = in_time { answer } else { asking.await };
         if let Ok(attached) = &answer {
-            adding.record_response(attached.addresses.clone(), &attached.pod_uid)?;
+            adding.record_response(attached)?;
         }
         Ok(answer.map(|attached| ("group", attached)))
     }

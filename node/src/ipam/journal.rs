@@ -11,9 +11,10 @@ use std::fs::{self, File};
 use std::io;
 use std::time::SystemTime;
 
-use holdfast_cni::{Add, Address, AttachmentId, Directory, Record, has_namespace};
+use holdfast_cni::{Add, AttachmentId, Directory, Record, has_namespace};
 use parking_lot::Mutex;
 
+use crate::controller::Attached;
 use crate::files::{self, with_path};
 
 /// The records on the disk, and the calls in progress.
@@ -193,37 +194,41 @@ impl PendingAdd<'_> {
         Add { netns: if self.sees_netns { self.add.netns.clone() } else { String::new() }, ..self.add.clone() }
     }
 
-    pub fn record_response(&self, addresses: Vec<Address>, pod_uid: &str) -> io::Result<()> {
-        self.write_record(&mut self.journal.state.lock(), addresses, pod_uid, true)
+    pub fn record_response(&self, attached: &Attached) -> io::Result<()> {
+        self.write_record(&mut self.journal.state.lock(), attached, true)
     }
 
     /// Answers with the addresses of an earlier sandbox of the Pod, if the ledger still has one.
     ///
     /// An ADD without a UID matches no record, because it may be for the next Pod of that name.
-    pub fn reuse_addresses(&self) -> io::Result<Option<Vec<Address>>> {
+    pub fn reuse_addresses(&self) -> io::Result<Option<Attached>> {
         let mut state = self.journal.state.lock();
+        let to_attached = |Record { add, addresses, is_migration_target, .. }: &Record| Attached {
+            addresses: addresses.clone(),
+            pod_uid: add.pod.uid.clone(),
+            is_migration_target: *is_migration_target,
+        };
         let earlier = state.records.values().find(|record| record.recorded && record.add.is_like(self.add));
-        let Some(addresses) = earlier.map(|record| record.addresses.clone()) else { return Ok(None) };
+        let Some(attached) = earlier.map(to_attached) else { return Ok(None) };
         match state.records.get(&self.add.id) {
-            Some(own) => Ok(own.add.is_like(self.add).then(|| own.addresses.clone())),
-            None => {
-                self.write_record(&mut state, addresses.clone(), &self.add.pod.uid, false).map(|()| Some(addresses))
-            }
+            Some(own) => Ok(own.add.is_like(self.add).then(|| to_attached(own))),
+            None => self.write_record(&mut state, &attached, false).map(|()| Some(attached)),
         }
     }
 
-    fn write_record(
-        &self,
-        state: &mut State,
-        addresses: Vec<Address>,
-        pod_uid: &str,
-        recorded: bool,
-    ) -> io::Result<()> {
-        let (mut add, boot) = (self.build_request(), self.journal.boot.clone());
-        pod_uid.clone_into(&mut add.pod.uid);
-        let unseen_netns = (!self.sees_netns).then(|| self.add.netns.clone());
-        self.journal
-            .write_record(state, Record { add, addresses, boot, began: SystemTime::now(), recorded, unseen_netns })
+    fn write_record(&self, state: &mut State, attached: &Attached, recorded: bool) -> io::Result<()> {
+        let mut add = self.build_request();
+        add.pod.uid.clone_from(&attached.pod_uid);
+        let record = Record {
+            add,
+            addresses: attached.addresses.clone(),
+            boot: self.journal.boot.clone(),
+            began: SystemTime::now(),
+            recorded,
+            unseen_netns: (!self.sees_netns).then(|| self.add.netns.clone()),
+            is_migration_target: attached.is_migration_target,
+        };
+        self.journal.write_record(state, record)
     }
 }
 

@@ -1,6 +1,7 @@
 //! `holdfast explain`: what an object or address holds, what it is waiting for, and why.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use holdfast_api::v1;
 use holdfast_statemachine::address::{self, BadAddress};
@@ -9,7 +10,9 @@ use holdfast_statemachine::row::{EgressRow, Holder};
 use holdfast_statemachine::session::{Life, Liveness};
 use holdfast_statemachine::{Ledger, Mode, Name, PoolId, PoolKind};
 
-use super::explain_address::{describe_placement, describe_wait, explain_address, new_explanation, node_eligibility};
+use super::explain_address::{
+    describe_placement, describe_users, describe_wait, explain_address, new_explanation, node_eligibility,
+};
 use super::views::{self, Unplaced};
 use crate::wire::words::counted;
 use crate::wire::{self, Invalid, Wire};
@@ -28,8 +31,19 @@ pub struct ExplainQuery {
 
 impl ExplainQuery {
     pub fn new(what: String, kind: String) -> Result<ExplainQuery, Invalid> {
-        let kinds =
-            ["", "Address", "Pool", "IPPool", "ExternalIPPool", "StatefulSet", "Pod", "Egress", "Node", "Owner"];
+        let kinds = [
+            "",
+            "Address",
+            "Pool",
+            "IPPool",
+            "ExternalIPPool",
+            "StatefulSet",
+            "IPAMClaim",
+            "Pod",
+            "Egress",
+            "Node",
+            "Owner",
+        ];
         if !kinds.contains(&kind.as_str()) {
             return Err(Invalid::new("kind", kind, kinds[1..].join(", ")));
         }
@@ -72,8 +86,14 @@ impl ExplainQuery {
             if self.matches_kind("StatefulSet") {
                 found.extend(ledger.reservations_of(&id).iter().filter_map(|id| explain_reservation(ledger, id)));
             }
+            if self.matches_kind("IPAMClaim") {
+                found.extend(explain_reservation(ledger, &StatefulSetId::for_claim(&id.namespace, &id.name)));
+            }
             if self.matches_kind("Pod") {
-                found.extend(explain_pod(ledger, &id.namespace, &id.name));
+                found.extend(
+                    explain_pod(ledger, &id.namespace, &id.name)
+                        .or_else(|| explain_claim_user(ledger, &id.namespace, &id.name)),
+                );
             }
         }
         if self.matches_kind("Egress")
@@ -134,7 +154,7 @@ fn explain_pool(ledger: &Ledger, id: &PoolId) -> Option<v1::Explanation> {
     let shown = views::encode_pool(ledger, id)?;
     let tables = ledger.tables();
     let waits_for_it = |set: &&StatefulSetId| tables.reservations().get(*set).is_some_and(|row| row.waiting.is_some());
-    let sets = ledger.naming(id).filter(waits_for_it).map(|id| format!("StatefulSet {id}"));
+    let sets = ledger.naming(id).filter(waits_for_it).map(StatefulSetId::describe_owner);
     let waits_for_it =
         |row: &EgressRow| row.items.iter().any(|it| it.waiting.is_some() && it.pool.as_ref() == Some(&id.name));
     let egresses = tables.egresses().iter().filter(|(_, row)| id.kind == PoolKind::ExternalIpPool && waits_for_it(row));
@@ -200,7 +220,24 @@ fn explain_reservation(ledger: &Ledger, id: &StatefulSetId) -> Option<v1::Explan
     for (state, ordinals) in views::count_by_retention(ledger, id, row).iter().take(NAMED_MAX) {
         text = format!("{text}; {} {state}", counted(*ordinals, "ordinal is", "ordinals are"));
     }
-    Some(v1::Explanation { pools, ..new_explanation("StatefulSet", id, text) })
+    let users = id.claim_name().and_then(|_| describe_users(ledger, *ledger.claim_addresses(id).first()?));
+    text.extend(users.map(|users| format!("; {users}")));
+    let (kind, name) = id.owner_kind_and_name();
+    Some(v1::Explanation { pools, ..new_explanation(kind, &name, text) })
+}
+
+/// Explains a Pod that has only the addresses of IPAMClaims.
+fn explain_claim_user(ledger: &Ledger, namespace: &Name, name: &Name) -> Option<v1::Explanation> {
+    let claims = ledger.tables().reservations().range(StatefulSetId::for_claim(namespace, "")..).map(|(id, _)| id);
+    let claims = claims.take_while(|id| id.namespace == *namespace && id.claim_name().is_some());
+    let is_used = |address: &IpAddr| ledger.attachments_of(*address).any(|(_, row)| row.pod.name == *name);
+    let used = claims.map(|id| (id, ledger.claim_addresses(id))).filter(|(_, addresses)| addresses.iter().any(is_used));
+    let (claims, addresses): (Vec<String>, Vec<_>) =
+        used.map(|(id, addresses)| (id.describe_owner(), addresses)).unzip();
+    let addresses = views::encode_held_addresses(ledger, addresses.concat());
+    let text = format!("uses {} of {}", format_addresses(&addresses), claims.join(" and "));
+    (!claims.is_empty())
+        .then(|| v1::Explanation { addresses, ..new_explanation("Pod", &format_args!("{namespace}/{name}"), text) })
 }
 
 /// `4 addresses (10.0.0.10-13) and 1 previous address`. Blocks exclude the previous addresses.

@@ -153,7 +153,7 @@ fn describe_free_address(ledger: &Ledger, address: IpAddr, pool: &PoolId) -> Str
 }
 
 /// Describes the attachments and lost Pods of an address. A released address stays reserved for them: R19.9.
-fn describe_users(ledger: &Ledger, address: IpAddr) -> Option<String> {
+pub fn describe_users(ledger: &Ledger, address: IpAddr) -> Option<String> {
     let attached = ledger.attachments_of(address).map(|(id, row)| {
         let ends = if is_pod_gone(ledger, &row.pod) {
             ", and that Pod is deleted or finished; the attachment is released when the Node's agent reports that the \

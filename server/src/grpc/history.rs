@@ -77,7 +77,7 @@ pub fn encode_coverage(it: Coverage, at: Option<Millis>) -> v1::HistoryCoverage 
 
 /// Parses the subject, and rejects kinds that have no history.
 pub fn parse_subject(of: v1::Reference) -> Result<Subject, Invalid> {
-    let allowed = "Address, StatefulSet with an ordinal, Pod, Egress, Node, Owner, Observed";
+    let allowed = "Address, StatefulSet with an ordinal, IPAMClaim, Pod, Egress, Node, Owner, Observed";
     let kind = of.kind.clone();
     match Subject::of(of)? {
         Subject::Reservation(_, None) | Subject::Pool(..) => Err(Invalid::new("kind", kind, allowed)),

@@ -18,6 +18,9 @@ pub fn holder(holder: &Holder) -> v1::Holder {
         ..v1::Holder::default()
     };
     match holder {
+        Holder::Ordinal { id, .. } if let Some(claim) = id.claim_name() => {
+            v1::Holder { namespace: Some(id.namespace.to_string()), ..of("IPAMClaim", claim) }
+        }
         Holder::Ordinal { id, ordinal, former } => v1::Holder {
             namespace: Some(id.namespace.to_string()),
             ordinal: Some(*ordinal),
@@ -233,7 +236,7 @@ pub fn subject(action: &Action) -> (String, String) {
     let pool = |id: &PoolId| kind_and_name(&ObjectId::Pool(id.clone()));
     match action {
         Action::DeletePool(it) => pool(&it.pool),
-        Action::ReleaseReservation(it) => of("StatefulSet", &it.id.to_string()),
+        Action::ReleaseReservation(it) => kind_and_name(&ObjectId::Reservation(it.id.clone())),
         Action::ReleaseRetained(it) => of("StatefulSet", &it.id.to_string()),
         Action::Grant(it) => match &it.owner {
             Owner::Named { name, .. } => of("Owner", name),

@@ -47,13 +47,18 @@ impl Subject {
                 let ordinal = message.ordinal;
                 Subject::Reservation(StatefulSetId::from_message(message)?, ordinal)
             }
+            "IPAMClaim" => {
+                let (namespace, name) = parse_namespaced_name(message)?;
+                Subject::Reservation(StatefulSetId::for_claim(&namespace, &name), Some(0))
+            }
             "Pod" => parse_namespaced_name(message).map(|(namespace, name)| Subject::Pod(namespace, name))?,
             "Egress" => Subject::Egress(name("name", message.name)?),
             "Node" => Subject::Node(name("name", message.name)?),
             "Owner" => Subject::Owner(name("name", message.name)?),
             "Observed" => Subject::Observed(parse_text(message.name).within("name")?),
             _ => {
-                let allowed = "Address, Pool, IPPool, ExternalIPPool, StatefulSet, Pod, Egress, Node, Owner, Observed";
+                let allowed =
+                    "Address, Pool, IPPool, ExternalIPPool, StatefulSet, IPAMClaim, Pod, Egress, Node, Owner, Observed";
                 return Err(Invalid::new("kind", message.kind, allowed));
             }
         })

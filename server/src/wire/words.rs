@@ -55,6 +55,10 @@ pub fn phases(phase: &str, lanes: &[v1::LaneStatus]) -> String {
 
 /// An object's kind, and its name as `name` or `namespace/name`.
 pub fn kind_and_name(object: &ObjectId) -> (String, String) {
+    if let ObjectId::Reservation(id) = object {
+        let (kind, name) = id.owner_kind_and_name();
+        return (kind.to_owned(), name);
+    }
     let v1::Reference { kind, namespace, name, .. } = object.to_message();
     (kind, if namespace.is_empty() { name } else { format!("{namespace}/{name}") })
 }

@@ -21,7 +21,7 @@ const LAST_VALID: &str = "the last valid value";
 const REFUSED: &str = "the last valid version of the whole Egress";
 const POOLS: &str = "IPPool, ExternalIPPool";
 
-pub const ALL: [Annotation; 21] = [
+pub const ALL: [Annotation; 23] = [
     Annotation {
         name: annotations::POOLS,
         examples: &["pods", "pods,six"],
@@ -181,6 +181,22 @@ pub const ALL: [Annotation; 21] = [
         text: "With `keep`, its Pods keep their [source ports](../reference/egress-gateway.md#source-ports), as IKE needs.",
         default: "`block`",
         fallback: REFUSED,
+    },
+    Annotation {
+        name: annotations::EXTERNAL_IP_POOL,
+        examples: &["left"],
+        objects: "CiliumEgressGatewayPolicy",
+        text: "The ExternalIPPool from which the policy gets an [egress IP with failover](../cilium.md).",
+        default: "none",
+        fallback: "the IP that the policy has",
+    },
+    Annotation {
+        name: annotations::EGRESS_IP,
+        examples: &["10.0.2.40"],
+        objects: "CiliumEgressGatewayPolicy",
+        text: "Which IP of that pool it gets. Policies with the same IP share it.",
+        default: "its `egressIP` if that is in the pool, or else any",
+        fallback: "the IP that the policy has",
     },
     Annotation {
         name: annotations::ROUTER_ID,

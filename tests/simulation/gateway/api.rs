@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use holdfast_bridge::gateway::cilium::compute_gateway_update;
 use holdfast_bridge::gateway::{Cluster, ClusterNode, Update};
 use holdfast_egress::engine::NO_WITNESS_LABEL;
+use holdfast_k8s_client::{CiliumPolicies, Watchable};
 use holdfast_k8s_selection::PodAddress;
 use holdfast_k8s_status::{Realisation, Realised};
 use holdfast_statemachine::adopt::AdoptItem;
@@ -12,9 +14,11 @@ use holdfast_statemachine::command::{
     DeleteEgress, DeleteNode, EgressItem, Kubelet, PutEgress, PutNode, PutPool, RangeSpec, Selector, Tenants, Undrain,
 };
 use holdfast_statemachine::{Action, Adopt, Ledger, Name, PoolId, PoolKind};
+use serde_json::{Value, json};
 
 /// The number of egress IPs.
 pub const IPS: u8 = 3;
+const HOSTNAME: &str = "kubernetes.io/hostname";
 
 pub fn egress_ip(number: u8) -> IpAddr {
     [192, 0, 2, number + 1].into()
@@ -38,12 +42,14 @@ pub struct Api {
     pub generations: [u8; IPS as usize],
     pub status: BTreeMap<(Name, IpAddr), Realisation>,
     pub has_changed: bool,
+    /// If set, the last IP is that of a Cilium policy with this `spec.egressGateway`, and has no Pods.
+    pub cilium_gateway: Option<Value>,
 }
 
 impl Api {
     pub fn new(nodes: usize) -> Api {
         let nodes = (0..nodes).map(|_| NodeObject::default()).collect();
-        Api { nodes, generations: Default::default(), status: BTreeMap::new(), has_changed: true }
+        Api { nodes, generations: Default::default(), status: BTreeMap::new(), has_changed: true, cilium_gateway: None }
     }
 
     pub fn edit_node(&mut self, number: usize) -> &mut NodeObject {
@@ -53,13 +59,35 @@ impl Api {
 
     /// Later Egresses of an IP sort after earlier ones.
     pub fn egress_name(&self, ip: u8) -> Name {
-        format!("e{ip}-{:03}", self.generations[usize::from(ip)]).into()
+        let prefix = if self.is_of_policy(ip) { "cilium:" } else { "" };
+        format!("{prefix}e{ip}-{:03}", self.generations[usize::from(ip)]).into()
     }
 
-    /// The Node that the status shows as an IP's host.
-    pub fn shown_host(&self, ip: u8) -> Option<&Name> {
+    pub fn is_of_policy(&self, ip: u8) -> bool {
+        self.cilium_gateway.is_some() && ip == IPS - 1
+    }
+
+    /// Writes the policy as the bridge does. Returns the Node that it now names, if that is new.
+    pub fn update_policy(&mut self, ledger: &Ledger) -> Option<Name> {
+        let annotations = json!({"holdfast.dev/external-ip-pool": "lan", "holdfast.dev/egress-ip": egress_ip(IPS - 1)});
+        let spec = json!({"egressGateway": self.cilium_gateway.as_ref()?});
+        let policy = json!({"metadata": {"name": "policy", "annotations": annotations}, "spec": spec});
+        let (_, live) = CiliumPolicies::reduce_for_cache(policy).expect("it is a policy");
+        let realised = |egress: &Name| {
+            let own = self.status.iter().filter(|((of, _), _)| of == egress);
+            Some(own.map(|((_, address), it)| (*address, it.clone())).collect())
+        };
+        self.cilium_gateway = Some(compute_gateway_update(ledger, &live, realised).0?);
+        self.shown_host(IPS - 1)
+    }
+
+    /// The Node that the status or the policy shows as an IP's host.
+    pub fn shown_host(&self, ip: u8) -> Option<Name> {
+        if let Some(gateway) = self.cilium_gateway.as_ref().filter(|_| self.is_of_policy(ip)) {
+            return gateway["nodeSelector"]["matchLabels"][HOSTNAME].as_str().map(Name::from);
+        }
         let state = &self.status.get(&(self.egress_name(ip), egress_ip(ip)))?.state;
-        if let Realised::On(node) = state { Some(node) } else { None }
+        if let Realised::On(node) = state { Some(node.clone()) } else { None }
     }
 
     fn list_nodes(&self) -> impl Iterator<Item = (u8, Name, &NodeObject)> {
@@ -74,7 +102,7 @@ impl Api {
             let (uid, egress) = (address.to_string().into(), Some(self.egress_name(ip)));
             (address, PodAddress { node, uid, egress, ..PodAddress::default() })
         };
-        pods.map(pod).collect()
+        pods.filter(|(.., ip)| !self.is_of_policy(*ip)).map(pod).collect()
     }
 
     /// The update for a coordinator that knows these Pods.
@@ -109,7 +137,8 @@ impl Api {
             actions.push(Action::DeleteNode(DeleteNode { name: name.clone(), uid: row.uid.clone() }));
         }
         for (_, name, it) in self.list_nodes() {
-            let labels = it.is_no_witness.then(|| (NO_WITNESS_LABEL.into(), "true".into())).into_iter().collect();
+            let labels = it.is_no_witness.then(|| (NO_WITNESS_LABEL.into(), "true".into()));
+            let labels = labels.into_iter().chain([(HOSTNAME.into(), name.clone())]).collect();
             let kubelet = if it.is_out_of_service { Kubelet::OutOfService } else { Kubelet::Ready };
             let (uid, ready) = (it.uid.to_string().into(), !it.is_out_of_service);
             actions.push(Action::PutNode(PutNode { name, uid, labels, ready, capacity: None, kubelet }));
@@ -122,7 +151,7 @@ impl Api {
             return actions;
         }
         for ip in 0..IPS {
-            let (put, host) = (self.put_egress(ip), self.shown_host(ip).cloned());
+            let (put, host) = (self.put_egress(ip), self.shown_host(ip));
             actions.extend(host.clone().map(|node| Action::Undrain(Undrain { node })));
             let placed = host.map(|node| (egress_ip(ip), node)).into_iter().collect();
             actions.push(Action::Adopt(Adopt::Held(vec![AdoptItem::Egress { put, chosen: Vec::new(), placed }])));

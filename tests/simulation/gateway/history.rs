@@ -77,6 +77,9 @@ impl History {
         world.controller.small_cluster = if random.random() { 0 } else { 64 };
         let oldest_release = if random.random_ratio(1, 5) { Release::First } else { Release::Second };
         world.machines[0].release = oldest_release;
+        // Every third history has a Cilium policy, and half of those have agents without a tunnel or witnesses.
+        world.api.cilium_gateway = seed.is_multiple_of(3).then(|| serde_json::json!({}));
+        world.machines.iter_mut().for_each(|it| it.is_cilium_mode = seed.is_multiple_of(6));
         world.log_event(&(world.controller.small_cluster, oldest_release));
         world.expect_within(5_000, "the first placements", World::hosts_all_ips);
         world.run_for(3_000);
@@ -211,8 +214,11 @@ impl History {
         let Damage { failed_nodes, restarted_nodes, has_lost_leader, has_stalled, has_changed_lease } = &self.damage;
         let has_first_release = self.oldest_release == Release::First;
         let has_leader = !(*has_lost_leader || (*has_changed_lease && *has_stalled));
-        let has_witnesses =
-            failed_nodes.is_empty() && restarted_nodes.is_empty() && !has_first_release && !has_changed_lease;
+        let has_witnesses = !self.world.machines[0].is_cilium_mode
+            && failed_nodes.is_empty()
+            && restarted_nodes.is_empty()
+            && !has_first_release
+            && !has_changed_lease;
         // A new agent needs the coordinator for its first lease.
         let may_restart = !(*has_stalled || has_first_release);
         let is_healthy = |node: &usize| {

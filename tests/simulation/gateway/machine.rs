@@ -48,6 +48,7 @@ pub struct Machine {
     process: Option<(Process, Release)>,
     /// The release of the next agent.
     pub release: Release,
+    pub is_cilium_mode: bool,
     /// Whether the `DaemonSet` no longer selects this Node.
     pub is_deselected: bool,
     /// Set after SIGTERM: whether the agent's Pod is being deleted. If not, the Node reboots.
@@ -130,7 +131,12 @@ impl Machine {
         if !asks_witnesses {
             self.boot.witnesses = std::sync::Arc::default();
         }
-        let options = GatewayOptions { asks_witnesses, restart_lease: RESTART_LEASE, ..GatewayOptions::default() };
+        let options = GatewayOptions {
+            asks_witnesses,
+            is_cilium_mode: self.is_cilium_mode,
+            restart_lease: RESTART_LEASE,
+            ..GatewayOptions::default()
+        };
         let process = Process::start(&self.name, options, &self.boot, network.random.random(), network.now);
         (self.process, self.is_pod_deleted) = (Some((process.expect("the model does not fail"), self.release)), None);
         self.inbox.clear();

@@ -1,14 +1,15 @@
 //! A cluster, and the loop that advances it.
 
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::time::Duration;
 
-use holdfast_statemachine::Action;
 use holdfast_statemachine::command::Pin;
+use holdfast_statemachine::{Action, Name};
 
 use crate::api::{Api, IPS, egress_ip};
 use crate::checker::Checker;
-use crate::controller::Controller;
+use crate::controller::{Controller, ControllerFault};
 use crate::machine::{Machine, NodeFault};
 use crate::network::Network;
 
@@ -18,6 +19,7 @@ pub struct World {
     pub controller: Controller,
     pub machines: Vec<Machine>,
     pub checker: Checker,
+    policy_ip_hosts: BTreeSet<Name>,
     /// What was done to the cluster, for the message of a failure.
     log: Vec<String>,
 }
@@ -31,6 +33,7 @@ impl World {
             api: Api::new(nodes),
             machines: (0..nodes).map(Machine::new).collect(),
             checker: Checker::default(),
+            policy_ip_hosts: BTreeSet::new(),
             log: vec![format!("seed {seed}, {nodes} Nodes")],
         }
     }
@@ -69,6 +72,7 @@ impl World {
         self.network.now = self.network.draw_time(100) + Duration::from_millis(20);
         self.controller.advance_time(&mut self.api, &mut self.network);
         let term = self.controller.serving_term();
+        self.update_policy();
         self.machines.iter_mut().for_each(|it| it.advance_time(term, &mut self.network));
         for round in 0..1_000 {
             if let Some(violation) = self.checker.find_violation(&self.machines) {
@@ -86,6 +90,22 @@ impl World {
         self.fail("messages cause each other without end");
     }
 
+    /// A Cilium policy may name a Node only after that Node has had the IP.
+    fn update_policy(&mut self) {
+        let hosts = self.machines.iter().filter(|it| it.passing_ips().contains(&egress_ip(IPS - 1)));
+        self.policy_ip_hosts.extend(hosts.map(|it| it.name.clone()));
+        let can_write = self.controller.serving_term().is_some()
+            && ![ControllerFault::ApiDown, ControllerFault::ImportDelayed]
+                .into_iter()
+                .any(|it| self.controller.has_fault(it));
+        if can_write
+            && let Some(node) = self.api.update_policy(&self.controller.ledger)
+            && !self.policy_ip_hosts.contains(&node)
+        {
+            self.fail(&format!("the policy names {node}, which has not had its IP"));
+        }
+    }
+
     /// The Node whose kernel passes an IP, if the status shows it, and all Nodes with agents route by it.
     pub fn find_host(&self, ip: u8) -> Option<usize> {
         let host = self.machines.iter().position(|it| it.passing_ips().contains(&egress_ip(ip)))?;
@@ -95,8 +115,9 @@ impl World {
             routes.any(|it| it.source == source && *it.egress_node == **name)
         };
         let mut running = self.machines.iter().filter(|it| it.has_agent() && it.faults.is_empty());
-        let is_routed = running.all(|it| has_route(it, &it.name) && has_route(&self.machines[host], &it.name));
-        (is_routed && self.machines[host].has_agent() && self.api.shown_host(ip) == Some(name)).then_some(host)
+        let is_routed = self.api.is_of_policy(ip)
+            || running.all(|it| has_route(it, &it.name) && has_route(&self.machines[host], &it.name));
+        (is_routed && self.machines[host].has_agent() && self.api.shown_host(ip).as_ref() == Some(name)).then_some(host)
     }
 
     pub fn hosts_all_ips(&self) -> bool {

@@ -48,7 +48,9 @@ pub fn build_desired_reservation<L: Ledger>(
     objects: &Objects,
     key: &Key,
 ) -> Result<Option<DesiredReservation>, ListingUnknown> {
-    let Some(ObjectId::Reservation(id)) = key.object() else { return Ok(None) };
+    let Some(ObjectId::Reservation(id)) = key.object().filter(|_| key.kind == Kind::StatefulSet) else {
+        return Ok(None);
+    };
     let (cache, refusal) = (&objects.cache, feedback.refusal(key));
     // A StatefulSet that was never accepted has a Reservation all the same, which says why.
     let refused = refusal.as_ref().and_then(|_| cache.uid(key));

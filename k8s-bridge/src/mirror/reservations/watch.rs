@@ -57,12 +57,12 @@ impl<L: Ledger> Reservations<L> {
                 Ok(Event::Apply(object)) => {
                     let (key, view) = View::from_object(object);
                     self.reservation_cache.put(key.clone(), Arc::new(view));
-                    self.queues.queue_reservation_write(key);
+                    self.queues.queue_write(&key);
                 }
                 Ok(Event::Delete(object)) => {
                     let (key, view) = View::from_object(object);
                     self.reservation_cache.remove(&key, &view.uid);
-                    self.queues.queue_reservation_write(key);
+                    self.queues.queue_write(&key);
                 }
                 Err(error) => match code_and_cause(&error) {
                     // The watcher lists again at once.

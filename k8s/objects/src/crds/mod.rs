@@ -60,7 +60,7 @@ pub fn openapi_schema(kind: Kind) -> Value {
         Kind::IpPool => pool::ip_pool_definition(),
         Kind::ExternalIpPool => pool::external_ip_pool_definition(),
         Kind::Egress => egress::definition(),
-        Kind::Namespace | Kind::Node | Kind::Pod | Kind::StatefulSet | Kind::Network => Value::Null,
+        _ => Value::Null,
     };
     definition.pointer_mut("/spec/versions/0/schema/openAPIV3Schema").map(Value::take).unwrap_or_default()
 }

@@ -37,6 +37,8 @@ pub enum ConditionType {
     SessionsAllowed,
     /// Present only while two running Pods use one IP of an IPPool.
     AddressesUnique,
+    /// Whether an IPAMClaim has its IPs.
+    IPsAllocated,
 }
 
 impl fmt::Display for ConditionType {
@@ -128,6 +130,14 @@ reasons! {
     UNANSWERED = "Unanswered";
     /// Two running Pods use one IP.
     DUPLICATE_ADDRESS = "DuplicateAddress";
+    /// An IPAMClaim has its IPs.
+    SUCCESSFUL_ALLOCATION = "SuccessfulAllocation";
+    /// No IP is free for an IPAMClaim.
+    SUBNET_EXHAUSTED = "SubnetExhausted";
+    /// An IPAMClaim cannot have an IP of its `status.ips`.
+    IP_ADDRESS_CONFLICT = "IPAddressConflict";
+    /// An IPAMClaim has no IPs for another reason.
+    INTERNAL_ERROR = "InternalError";
 }
 
 impl From<&Waiting> for ConditionReason {

@@ -36,6 +36,29 @@ conditions:
     reason: DuplicateAddress
     meaning: Two running Pods use one IP of the pool. The message names them.
     remedy: See [HoldfastDuplicatePodIP](../operations/runbooks.md#holdfastduplicatepodip).
+  - condition: IPsAllocated
+    object: IPAMClaim
+    status: "True"
+    reason: SuccessfulAllocation
+    meaning: The claim holds the IPs in `status.ips`.
+  - condition: IPsAllocated
+    object: IPAMClaim
+    status: "False"
+    reason: SubnetExhausted
+    meaning: The pools have no free IP for the claim's Namespace.
+    remedy: Add a range, or change the pool's quota or selector.
+  - condition: IPsAllocated
+    object: IPAMClaim
+    status: "False"
+    reason: IPAddressConflict
+    meaning: An IP in `status.ips` is taken, excluded or outside the pools.
+    remedy: Free it, or [ask for other IPs](../virtual-machines.md#existing-claims).
+  - condition: IPsAllocated
+    object: IPAMClaim
+    status: "False"
+    reason: InternalError
+    meaning: The claim or its network is invalid, a pool is missing, or the cluster version is below 3.
+    remedy: See the message.
   - condition: IPAllocated
     object: Egress
     status: "True"

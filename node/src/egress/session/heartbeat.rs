@@ -63,7 +63,7 @@ impl Session {
             (health.reached, health.unreached) = (self.probes.reachable(), self.probes.unreachable());
         }
         let mut witness = v1::WitnessReport {
-            is_candidate: self.options.asks_witnesses,
+            is_candidate: self.options.uses_witnesses(),
             vouches: self.witness.vouches(),
             generation: self.witness.generation(),
             sets: Vec::new(),

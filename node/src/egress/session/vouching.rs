@@ -12,7 +12,7 @@ impl Session {
     /// Arms a lease, and then asks the witnesses. An expired lease cannot be extended, and a longer one need not be.
     pub(super) fn renew_without_leader(&mut self, lease: Duration, now: Instant) {
         let is_running_out = self.fence.lease_end().is_some_and(|end| now < end && end < now + lease);
-        let asks = self.options.asks_witnesses && !self.fence.allowed_ips().is_empty();
+        let asks = self.options.uses_witnesses() && !self.fence.allowed_ips().is_empty();
         if !is_running_out || self.is_idle() || !(asks || self.options.keeps_without_quorum) {
             return;
         }

@@ -27,7 +27,15 @@ fn record(address: &str, uid: &str) -> Record {
         requested: Vec::new(),
     };
     let addresses = vec![Address { address: ip(address).into(), gateway: ip("10.88.0.1") }];
-    Record { add, addresses, boot: "earlier".into(), began: SystemTime::now(), recorded: true, unseen_netns: None }
+    Record {
+        add,
+        addresses,
+        boot: "earlier".into(),
+        began: SystemTime::now(),
+        recorded: true,
+        unseen_netns: None,
+        is_migration_target: false,
+    }
 }
 
 fn boot(disk: &TempDir) -> ColdStart {

@@ -51,6 +51,7 @@ impl Node {
 
     fn with_uplink(name: &str, kind: &str) -> Node {
         let options = GatewayOptions {
+            is_cilium_mode: false,
             interface: None,
             route_link: None,
             except: Vec::new(),

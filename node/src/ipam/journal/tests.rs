@@ -1,4 +1,4 @@
-use holdfast_cni::Pod;
+use holdfast_cni::{Address, Pod};
 use tempfile::TempDir;
 
 use super::*;
@@ -13,12 +13,16 @@ fn add(container: &str, uid: &str) -> Add {
     Add { id, pod, network: "pods".into(), netns: String::new(), pools: Vec::new(), requested: Vec::new() }
 }
 
+fn attached(addresses: Vec<Address>) -> Attached {
+    Attached { addresses, pod_uid: "pod".into(), is_migration_target: false }
+}
+
 /// A journal in which the controller has answered one ADD.
 fn with_first() -> io::Result<(TempDir, Journal, AttachmentId)> {
     let (folder, first) = (tempfile::tempdir()?, add("first", "pod"));
     let journal = open(&folder, "1")?;
     let address = Address { address: "10.0.0.2/24".parse().expect("is one"), gateway: [10, 0, 0, 1].into() };
-    journal.begin_add(&first).record_response(vec![address], "pod")?;
+    journal.begin_add(&first).record_response(&attached(vec![address]))?;
     Ok((folder, journal, first.id))
 }
 
@@ -64,7 +68,7 @@ fn a_release_waits_for_the_add_of_its_container() -> io::Result<()> {
 fn an_add_without_a_uid_is_recorded_with_one_and_inherits_nothing() -> io::Result<()> {
     let (_folder, journal, _) = with_first()?;
     let (second, third) = (add("second", ""), add("third", ""));
-    journal.begin_add(&second).record_response(Vec::new(), "pod")?;
+    journal.begin_add(&second).record_response(&attached(Vec::new()))?;
     assert!(journal.directory.records()?.iter().all(|record| record.add.pod.uid == "pod"));
     assert!(journal.begin_add(&third).reuse_addresses()?.is_none());
     Ok(())

@@ -2,6 +2,7 @@
 
 mod conflicts;
 mod deleted_nodes;
+mod ipam_claims;
 mod last_seen;
 mod messages;
 
@@ -26,6 +27,7 @@ use super::kubernetes::Kubernetes;
 use super::status::{self, invalid, refused, unavailable};
 use crate::auth::{Audit, Caller, Role};
 use crate::wire::Invalid;
+use ipam_claims::ClaimedInterface;
 use last_seen::LastSeen;
 
 /// How long one Attach waits for a pending allocation. The agent then retries, and so detects a hung leader.
@@ -208,18 +210,19 @@ impl AgentService {
         })
     }
 
-    /// Completes the Attach from the Pod object. Returns the reservations in which the bridge must bind the Pod first.
+    /// Completes the Attach from the Pod object. Returns the reservations in which the bridge must bind the Pod first,
+    /// and the interface's IPAMClaim.
     async fn fill_attach_from_pod(
         &self,
         call: &AgentCall,
         attach: &mut Attach,
         in_use: bool,
-    ) -> Result<Vec<StatefulSetId>, AttachError> {
+    ) -> Result<(Vec<StatefulSetId>, Option<ClaimedInterface>), AttachError> {
         if in_use && let Some(uid) = self.previous_sandbox_pod_uid(attach) {
             attach.pod.uid = uid;
             // If the earlier sandbox ends first, nothing may be allocated to this Pod, which was not checked.
             attach.pools.clear();
-            return Ok(Vec::new());
+            return Ok((Vec::new(), None));
         }
         let wish = timeout_at(call.deadline.into(), call.pods.resolve_request(&attach.id.node, &attach.pod)).await;
         let wish = wish.map_err(|_| unavailable("the Kubernetes API is not responding", None))??;
@@ -242,14 +245,15 @@ impl AgentService {
                 format!("network {network} has no pools configured: annotate the Pod or its Namespace with {key}");
             return Err(refused(&why).into());
         }
-        Ok(wish.reservations)
+        let claim = wish.claims.into_iter().find(|it| it.interface == attach.id.interface);
+        Ok((wish.reservations, claim.map(|it| ClaimedInterface { claim: it.claim, launcher: wish.launcher, in_use })))
     }
 
     /// Proposes an attachment as soon as the ledger accepts it. Waits for at most `ATTACH_WAIT`.
     async fn propose_attach(&self, call: &AgentCall, mut attach: Attach, in_use: bool) -> Result<(), AttachError> {
         let until = call.deadline.min(Instant::now() + ATTACH_WAIT);
-        let reservations = self.fill_attach_from_pod(call, &mut attach, in_use).await?;
-        let (pod, command) = (attach.pod.clone(), call.build_command(Action::Attach(attach)));
+        let (reservations, claim) = self.fill_attach_from_pod(call, &mut attach, in_use).await?;
+        let pod = &attach.pod;
         let mut revision = self.node.subscribe();
         loop {
             revision.mark_unchanged();
@@ -257,14 +261,23 @@ impl AgentService {
             let unattached = if reservations.iter().any(is_unbound) {
                 AttachError::NotYet(format!("Pod {}/{} is not bound to its ordinal yet", pod.namespace, pod.name))
             } else {
+                let command = call.build_command(match &claim {
+                    Some(claim) => self.node.read(|ledger| claim.build_action(ledger, &call.pods, attach.clone()))?,
+                    None => Action::Attach(attach.clone()),
+                });
                 // Keep commands that would be rejected out of the log.
                 let refusal = match self.node.preview(&command) {
-                    Ok(_) => self.propose(call, vec![command.clone()]).await?,
+                    Ok(_) => self.propose(call, vec![command]).await?,
                     Err(rejection) => Some(rejection),
                 };
                 match refusal {
                     None => return Ok(()),
                     Some(Rejection::Detached { .. }) => return Err(AttachError::Detached),
+                    // The bridge may be a moment behind the claim.
+                    Some(Rejection::Unknown { kind, name }) if kind == "IPAMClaim" => AttachError::NotYet(format!(
+                        "IPAMClaim {}/{name} has no IP yet: see its status and Events",
+                        pod.namespace
+                    )),
                     Some(passing) if is_transient(&passing) => AttachError::NotYet(passing.to_string()),
                     // A restored ledger has sandboxes that ended long ago. An agent reports their ends once it has the
                     // list, and after its running sandboxes, so waiting here for its own would be in vain.
@@ -336,6 +349,7 @@ impl Agent for AgentService {
             Ok(()) => {
                 let row = self.node.read(|it| it.tables().attachments().get(&id).cloned());
                 let row = row.ok_or_else(|| rejection_status(&Rejection::Detached { id }))?;
+                response.is_migration_target = self.node.read(|it| ipam_claims::is_shared(it, &row));
                 (response.addresses, response.pod_uid) =
                     (messages::encode_addresses(&row), runtime_uid(&row.pod.uid).into());
             }

@@ -1,0 +1,56 @@
+//! Writes the gateway of a Cilium policy.
+
+use holdfast_statemachine::rules;
+use tokio::time::Instant;
+
+use super::pass::{Next, Part, Pass};
+use super::requests::{Failure, apply_gateway};
+use crate::gateway::GatewayStatus;
+use crate::gateway::cilium::compute_gateway_update;
+use crate::ledger::Ledger;
+use crate::ledger::term_ledger::TermLedger;
+
+/// The most writes in one pass while they fail with conflicts.
+const ATTEMPTS: usize = 4;
+
+/// Another writer's change is undone at once, however often it comes, because traffic is lost or leaks until then.
+pub async fn write_gateway<L: Ledger, M: Default>(
+    ledger: &TermLedger<L>,
+    gateway: &GatewayStatus,
+    pass: &mut Pass<M>,
+) -> Next {
+    for _ in 0..ATTEMPTS {
+        let Some(live) = pass.newest_version() else { return Next::Gone };
+        let update = ledger.read(|ledger| {
+            let is_supported = rules::supports_cilium_policies(ledger.tables().clock().rules);
+            is_supported.then(|| compute_gateway_update(ledger, &live, |egress| gateway.realised(egress)).0)?
+        });
+        let Some(update) = update else {
+            pass.state.spec_refusal = None;
+            return Next::UpToDate;
+        };
+        let now = Instant::now();
+        let refused_until = pass.state.spec_refusal.as_ref().map(|refusal| refusal.retry_at).filter(|at| *at > now);
+        if let Some(at) = refused_until.or_else(|| pass.reserve_write(Part::Spec, now)) {
+            return Next::At(at);
+        }
+        match apply_gateway(&pass.context.objects.client, &pass.key, &live, update).await {
+            // The placement may have changed meanwhile, so the loop looks again.
+            Ok(written) => {
+                pass.state.reset_backoff();
+                pass.context.feedback.report.change(|state| state.spec_writes += 1);
+                pass.state.answered(written);
+            }
+            Err(Failure::Refused(after, why)) => {
+                pass.handle_spec_refusal(&live.uid, after, why);
+                return pass.next_after_status();
+            }
+            Err(failure) => {
+                if let Some(next) = pass.handle_failure(failure).await {
+                    return next;
+                }
+            }
+        }
+    }
+    pass.back_off()
+}

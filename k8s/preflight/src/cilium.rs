@@ -1,0 +1,58 @@
+//! Reads Cilium's settings, and checks those that its own egress gateway needs.
+
+use std::collections::BTreeMap;
+
+use holdfast_k8s_client::{RequestError, with_timeout};
+use k8s_openapi::api::core::v1::ConfigMap;
+use kube::api::ListParams;
+use kube::{Api, Client, ResourceExt};
+
+use super::check::Check;
+use super::finding::Finding;
+
+const ABOUT: &str = "Cilium's gateway";
+
+/// Cilium may be installed in any Namespace.
+pub async fn list_configs(client: &Client) -> Result<Vec<ConfigMap>, RequestError> {
+    let named = ListParams::default().fields("metadata.name=cilium-config");
+    Ok(with_timeout(Api::<ConfigMap>::all(client.clone()).list(&named)).await?.items)
+}
+
+pub fn read_flag(config: &BTreeMap<String, String>, key: &str, default: bool) -> bool {
+    config.get(key).map_or(default, |value| value == "true" || value == "strict")
+}
+
+/// The values of Cilium's chart that its egress gateway needs, and that are not in effect.
+fn list_missing_values(config: &BTreeMap<String, String>) -> Vec<&'static str> {
+    let flag = |key, default| read_flag(config, key, default);
+    let values = [
+        // The key has the first name since Cilium 1.18.
+        (
+            flag("enable-egress-gateway", false) || flag("enable-ipv4-egress-gateway", false),
+            "egressGateway.enabled=true",
+        ),
+        (flag("enable-bpf-masquerade", false), "bpf.masquerade=true"),
+        (flag("enable-ipv4-masquerade", true), "enableIPv4Masquerade=true"),
+        (flag("kube-proxy-replacement", false), "kubeProxyReplacement=true"),
+    ];
+    values.into_iter().filter(|(is_set, _)| !is_set).map(|(_, value)| value).collect()
+}
+
+/// Checks that Cilium's egress gateway is on.
+pub async fn check_gateway(client: &Client) -> Check {
+    let configs = match list_configs(client).await {
+        Ok(configs) => configs,
+        Err(error) => return Check::unknown(ABOUT, &error.to_string()),
+    };
+    let Some((config, data)) = configs.iter().find_map(|it| Some((it, it.data.as_ref()?))) else {
+        let todo = "install Cilium, or use Holdfast's own gateway: leave out agent.egressCilium";
+        return Finding::failed(ABOUT, "there is no ConfigMap cilium-config", todo).into();
+    };
+    let (missing, source) =
+        (list_missing_values(data), format!("{}/cilium-config", config.namespace().unwrap_or_default()));
+    if missing.is_empty() {
+        return Finding::passed(ABOUT, format!("it is on (ConfigMap {source})")).into();
+    }
+    let todo = format!("set {} in Cilium's chart, and restart its agents", missing.join(" and "));
+    Finding::failed(ABOUT, format!("it is off (ConfigMap {source})"), todo).into()
+}

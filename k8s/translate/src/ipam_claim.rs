@@ -1,0 +1,133 @@
+//! Translates an IPAMClaim into a reservation with one ordinal, and finds the claims of a Pod.
+
+use std::net::IpAddr;
+
+use holdfast_k8s_objects::network::Selection;
+use holdfast_k8s_objects::reasons::EventReason;
+use holdfast_k8s_objects::{IpamClaim, Kind, Namespace, Network, Object, ObjectMeta};
+use holdfast_statemachine::command::{Contiguity, Reserve, ReserveSpec, Retention, StatefulSetId};
+use holdfast_statemachine::{Family, Name, address};
+
+use super::networks::{NetworkIpam, ObjectLookup, find_network, parse_ipam};
+use super::uid::uid;
+use super::validation::Diagnostics;
+use super::{Accepted, annotations, namespace};
+
+/// The key by which a network opts in. KubeVirt's controller reads it only at the top level of the configuration.
+const OPT_IN: &str = "allowPersistentIPs";
+
+/// The IPAMClaim that a Pod names for one of its interfaces.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClaimReference {
+    /// The interface.
+    pub interface: Name,
+    /// The claim, in the Pod's Namespace.
+    pub claim: Name,
+}
+
+/// Whether an object is a claim that already has IPs. It goes before the objects that could be allocated those.
+pub fn is_claim_with_addresses(object: &Object) -> bool {
+    matches!(object, Object::IpamClaim(claim) if !claim.status.ips.is_empty())
+}
+
+pub(super) fn claim_id(claim: &ObjectMeta) -> StatefulSetId {
+    StatefulSetId::for_claim(&claim.namespace(), &claim.name)
+}
+
+/// `None` unless its network is ours and has opted in. A reservation that the claim already has then stays as it is.
+pub(super) fn translate_claim(
+    claim: &IpamClaim,
+    within: Option<&Namespace>,
+    accepted: &Accepted,
+    lookup: &dyn ObjectLookup,
+    diagnostics: &mut Diagnostics,
+) -> Option<Reserve> {
+    let network = find_claimed_network(claim, lookup).filter(allows_claims)?;
+    let pools = match parse_ipam(&network) {
+        Ok(NetworkIpam::Ours(pools)) if pools.is_empty() => diagnostics.namespace_pools(within, None),
+        Ok(NetworkIpam::Ours(pools)) => pools,
+        Ok(NetworkIpam::Other | NetworkIpam::Unknown) => return None,
+        Err(error) => {
+            diagnostics.reject_field("spec.network", &claim.spec.network, format!("a valid network, but {error}"));
+            return None;
+        }
+    };
+    if pools.is_empty() {
+        let allowed = format!("a network with ipam.pools, unless the Namespace has {}", annotations::POOLS);
+        diagnostics.reject_field("spec.network", &claim.spec.network, allowed);
+    }
+    // Once the claim holds an IP, no change of its status takes that away.
+    let held =
+        |listed: IpAddr| accepted.fixed.iter().flatten().copied().find(|it| Family::of(*it) == Family::of(listed));
+    let fixed = parse_listed_addresses(claim, diagnostics).into_iter().map(|it| held(it).unwrap_or(it)).collect();
+    let spec = ReserveSpec {
+        start: 0,
+        replicas: 1,
+        pools,
+        fixed,
+        headroom: 0,
+        contiguity: Contiguity::Preferred,
+        when_scaled: Retention::Retain,
+        when_deleted: Retention::Release,
+        rolled_out: true,
+        namespace_labels: namespace::labels(&claim.metadata.namespace(), within),
+    };
+    Some(Reserve { id: claim_id(&claim.metadata), uid: uid(Kind::IpamClaim, &claim.metadata), spec })
+}
+
+/// The IPs of `status.ips`, IPv4 first. A prefix length is ignored, because the pool determines it.
+fn parse_listed_addresses(claim: &IpamClaim, diagnostics: &mut Diagnostics) -> Vec<IpAddr> {
+    let mut all: Vec<IpAddr> = Vec::new();
+    for (at, text) in claim.status.ips.iter().enumerate() {
+        let field = format!("status.ips[{at}]");
+        match address::parse(text.split_once('/').map_or(text, |(address, _)| address)) {
+            Ok(address) if all.iter().all(|other| Family::of(*other) != Family::of(address)) => all.push(address),
+            Ok(_) => diagnostics.reject_field(field, text, "at most one IP of each family"),
+            Err(bad) => diagnostics.reject_field(field, text, bad.to_string()),
+        }
+    }
+    all.sort_unstable();
+    all
+}
+
+/// The network whose CNI configuration has the name in `spec.network`. Several may: the claim's own Namespace goes
+/// first and then the oldest, so that no other tenant can redirect a claim by making one.
+fn find_claimed_network(claim: &IpamClaim, lookup: &dyn ObjectLookup) -> Option<Network> {
+    let name = &*claim.spec.network;
+    let is_named = |network: &Network| {
+        !name.is_empty() && network.spec.config.contains(name) && network.config().is_ok_and(|it| it["name"] == name)
+    };
+    let is_foreign = |network: &Network| network.metadata.namespace() != claim.metadata.namespace();
+    let all = if lookup.has_networks() { lookup.find_networks(&is_named) } else { Vec::new() };
+    all.into_iter().min_by_key(|it| (is_foreign(it), !allows_claims(it), it.metadata.creation_timestamp))
+}
+
+fn allows_claims(network: &Network) -> bool {
+    network.config().is_ok_and(|config| config[OPT_IN] == true)
+}
+
+/// The claims of a Pod, except on networks that are known not to have opted in. Warns of these, if they are ours.
+pub(super) fn list_pod_claims(
+    pod: &ObjectMeta,
+    lookup: &dyn ObjectLookup,
+    diagnostics: &mut Diagnostics,
+) -> Vec<ClaimReference> {
+    let mut claims = Vec::new();
+    let selected = Selection::all(&pod.annotations, &pod.namespace()).unwrap_or_default();
+    for one in selected.into_iter().filter(|it| !it.claim.is_empty()) {
+        match find_network(&one, lookup) {
+            Ok(network) if !allows_claims(&network) => {
+                if matches!(parse_ipam(&network), Ok(NetworkIpam::Ours(_))) {
+                    let text = format!(
+                        "ipam-claim-reference has no effect on network {}, so the IP is released with this Pod: set \
+                         \"{OPT_IN}\": true at the top level of its configuration",
+                        one.name
+                    );
+                    diagnostics.warn(EventReason::AnnotationIgnored, text);
+                }
+            }
+            _ => claims.push(ClaimReference { interface: one.interface, claim: one.claim }),
+        }
+    }
+    claims
+}
