@@ -2,7 +2,7 @@
 //!
 //! `cargo xtask bench pods --pods 60 --runs 3`
 //!
-//! It also times single calls, and the attachments of simulated Nodes. It needs what the tests in a real cluster
+//! It also times single calls, with and without an IPAMClaim, and the attachments of simulated Nodes. It needs what the tests in a real cluster
 //! need, and the whole cluster shares the machine.
 //!
 //! Each IPAM plugin runs under the bridge plugin. Holdfast's times include the reservation and `holdfast-announce`.
@@ -60,6 +60,7 @@ async fn measure(options: Options, directory: PathBuf) {
     // whereabouts accepts no other type than its own name, so all three are called by that.
     cluster.on(1, "cd /opt/cni/bin; mkdir real; mv whereabouts real; ln timed whereabouts").expect(0);
     time_calls(cluster).await;
+    time_claims(cluster).await;
     if options.runs > 0 {
         compare(cluster, &options).await;
     }
@@ -75,12 +76,14 @@ fn spread(mut times: Vec<Duration>) -> String {
     format!("p50 {:.1?}, p99 {:.1?}", percentile(&mut times, 50), percentile(&mut times, 99))
 }
 
+fn read_times(cluster: &Cluster, file: &str) -> Vec<Duration> {
+    let noted = cluster.on(1, &format!("cat {file}")).expect(0).out;
+    noted.lines().map(|micros| Duration::from_micros(micros.parse().expect("a number"))).collect()
+}
+
 /// The times that `timed` has noted of a command since it was last asked, and those of a program that does nothing.
 fn timed(cluster: &Cluster, command: &str) -> String {
-    let [plugin, nothing] = [command, "true"].map(|what| {
-        let noted = cluster.on(1, &format!("cat /run/times.{what}")).expect(0).out;
-        spread(noted.lines().map(|micros| Duration::from_micros(micros.parse().expect("a number"))).collect())
-    });
+    let [plugin, nothing] = [command, "true"].map(|what| spread(read_times(cluster, &format!("/run/times.{what}"))));
     cluster.on(1, "rm /run/times.*").expect(0);
     format!("{plugin} (/bin/true: {nothing})")
 }
@@ -104,6 +107,59 @@ async fn time_calls(cluster: &Cluster) {
         }
     }
     cluster.kube("delete pod/quiet");
+}
+
+/// The first ADD of an interface with an IPAMClaim, and of one without, in turn. Each call has an interface of its own.
+async fn time_claims(cluster: &Cluster) {
+    const CALLS: usize = 30;
+    const ROUNDS: usize = 5;
+    cluster.install_multus();
+    let config = json!({"cniVersion": "1.1.0", "name": "vms", "allowPersistentIPs": true, "ipam": {"type": "holdfast-ipam", "pools": ["vms"]}});
+    let object = |version: &str, kind: &str, name: &str, spec: Value| json!({"apiVersion": format!("k8s.cni.cncf.io/{version}"), "kind": kind, "metadata": {"name": name}, "spec": spec});
+    let network = object("v1", "NetworkAttachmentDefinition", "vms", json!({"config": config.to_string()}));
+    cluster.apply(&[pool("vms", "10.94.0.2", "10.94.255.254", "10.94.0.1/16"), network]);
+    for round in 0..ROUNDS {
+        let claims = Vec::from_iter((1..=CALLS).map(|call| format!("vm-{round}-{call}")));
+        cluster.apply(&Vec::from_iter(
+            claims.iter().map(|it| object("v1alpha1", "IPAMClaim", it, json!({"network": "vms", "interface": ""}))),
+        ));
+        cluster.kube("wait --for=jsonpath={.status.ips[0]} --timeout=120s ipamclaims --all");
+        let mut uids = Vec::new();
+        for kind in ["plain", "claim"] {
+            let (name, select) = (
+                format!("{kind}-{round}"),
+                |(call, claim): (usize, &String)| json!({"name": "vms", "interface": format!("net{call}"), "ipam-claim-reference": (kind == "claim").then_some(claim)}),
+            );
+            let mut launcher = pod(&name, "lan", "node1");
+            launcher["metadata"]["annotations"]["k8s.v1.cni.cncf.io/networks"] =
+                Value::from_iter((1..).zip(&claims).map(select)).to_string().into();
+            cluster.apply(&[launcher]);
+            cluster.running(&name).await;
+            uids.push(format!(
+                "{kind}:{}",
+                cluster.kube(&format!("get pod/{name} --output=jsonpath={{.metadata.uid}}"))
+            ));
+        }
+        let calls = format!(
+            "echo holdfast-ipam > /run/timed
+            export CNI_COMMAND=ADD CNI_PATH=/ CNI_NETNS=$(ls -t /run/netns/* | head -n 1)
+            for id in {{1..{CALLS}}}; do for pod in {}; do
+                export CNI_ARGS=\"K8S_POD_NAMESPACE=default;K8S_POD_NAME=${{pod%:*}}-{round};K8S_POD_UID=${{pod#*:}}\"
+                CNI_IFNAME=net$id CNI_CONTAINERID=${{pod#*:}} /opt/cni/bin/timed <<< '{config}' > /dev/null
+                tail -n 1 /run/times.ADD >> /run/claims.${{pod%:*}}
+            done; done",
+            uids.join(" ")
+        );
+        cluster.on(1, &calls).expect(0);
+    }
+    let [plain, claim] =
+        ["plain", "claim"].map(|kind| percentile(&mut read_times(cluster, &format!("/run/claims.{kind}")), 50));
+    println!(
+        "first ADD with an IPAMClaim: p50 {claim:.1?}, {:.2} × the {plain:.1?} without one",
+        claim.div_duration_f64(plain)
+    );
+    cluster.on(1, "rm /run/times.*").expect(0);
+    cluster.kube("delete pods,ipamclaims --all");
 }
 
 async fn compare(cluster: &Cluster, options: &Options) {

@@ -175,6 +175,14 @@ impl ControlPlane {
         Ok(one)
     }
 
+    /// Installs another project's CRD from a file of `tests/e2e`, and returns the file's path.
+    pub fn install_foreign_crd(&self, file: &str) -> String {
+        let path = format!("{}/{file}", env!("CARGO_MANIFEST_DIR"));
+        self.kubectl(&["apply", "-f", &path]).expect(0);
+        self.kubectl(&["wait", "--for=condition=Established", "-f", &path]).expect(0);
+        path
+    }
+
     /// Applies the kustomize base `deploy`, unless an earlier test has.
     pub fn apply_base(&self) {
         let base = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy");
@@ -490,6 +498,9 @@ fn api_server_args(directory: &Path, etcd: &str, address: &str) -> Vec<String> {
         // One file has the whole record, so that a place in it stays valid.
         "--audit-log-maxsize=100000".to_owned(),
         "--authorization-mode=Node,RBAC".to_owned(),
+        // The manual has such a policy for Cilium's users.
+        "--feature-gates=MutatingAdmissionPolicy=true".to_owned(),
+        "--runtime-config=admissionregistration.k8s.io/v1beta1=true".to_owned(),
         // It reaches the kubelets by address, because no server knows the names of Nodes.
         "--kubelet-preferred-address-types=InternalIP".to_owned(),
         format!("--service-cluster-ip-range={services}"),

@@ -88,6 +88,15 @@ impl Cluster {
         pod
     }
 
+    /// Installs the stand-ins for Multus and whereabouts, and the CRDs. The controller has started without them.
+    pub fn install_multus(&self) {
+        for node in self.powered() {
+            self.on(node, "cp --update /run/settings/multus/{multus,whereabouts} /opt/cni/bin").expect(0);
+        }
+        self.install_foreign_crd("cluster/multus/definition.yaml");
+        self.install_foreign_crd("cluster/multus/ipam-claim.yaml");
+    }
+
     /// Waits until the three Pods of the example's StatefulSet run, and returns their IPs.
     pub async fn example_ips(&self) -> Vec<IpAddr> {
         let mut all = Vec::new();

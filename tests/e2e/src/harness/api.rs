@@ -47,6 +47,12 @@ pub enum Kind {
     Lease,
     /// `v1` `ConfigMap`.
     ConfigMap,
+    /// NetworkAttachmentDefinition.
+    Network,
+    /// IPAMClaim.
+    IpamClaim,
+    /// CiliumEgressGatewayPolicy.
+    CiliumPolicy,
 }
 
 impl Kind {
@@ -74,6 +80,9 @@ impl Kind {
             Kind::AntreaControllerInfo => ("crd.antrea.io", "v1beta1", "AntreaControllerInfo", "antreacontrollerinfos"),
             Kind::Lease => ("coordination.k8s.io", "v1", "Lease", "leases"),
             Kind::ConfigMap => ("", "v1", "ConfigMap", "configmaps"),
+            Kind::Network => ("k8s.cni.cncf.io", "v1", "NetworkAttachmentDefinition", "network-attachment-definitions"),
+            Kind::IpamClaim => ("k8s.cni.cncf.io", "v1alpha1", "IPAMClaim", "ipamclaims"),
+            Kind::CiliumPolicy => ("cilium.io", "v2", "CiliumEgressGatewayPolicy", "ciliumegressgatewaypolicies"),
             Kind::Definition => ("apiextensions.k8s.io", "v1", "CustomResourceDefinition", "customresourcedefinitions"),
         }
     }

@@ -142,6 +142,11 @@ impl Fixture {
         self.at_end.lock().push(args);
     }
 
+    /// Installs another project's CRD until the test is over. Its objects go with it.
+    pub fn install_foreign_crd(&self, file: &str) {
+        self.at_end(&["delete", "--ignore-not-found", "-f", &self.control_plane.install_foreign_crd(file)]);
+    }
+
     /// The writes of the bridge's user so far, without those of the Lease that it renews.
     pub fn writes(&self) -> Vec<Value> {
         let write = |event: &Value| {

@@ -1,6 +1,7 @@
 //! The lab: an API server, three replicas, four Nodes with agents and Pods, and an observer on their LAN.
 
 pub mod agent;
+pub mod cilium;
 pub mod cut;
 pub mod flows;
 pub mod frame;

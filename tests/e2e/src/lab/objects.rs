@@ -65,6 +65,9 @@ impl Objects {
         for kind in [Kind::Egress, Kind::BgpPolicy, Kind::Secret] {
             self.delete_all(kind, &ListParams::default());
         }
+        if !self.get(Kind::Definition, "ciliumegressgatewaypolicies.cilium.io").is_null() {
+            self.delete_all(Kind::CiliumPolicy, &ListParams::default());
+        }
         let others = POOLS.map(|pool| format!("metadata.name!={pool}")).join(",");
         self.delete_all(Kind::ExternalIpPool, &ListParams::default().fields(&others));
         for number in NODES {

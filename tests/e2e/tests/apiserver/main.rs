@@ -18,6 +18,7 @@ mod forwarder;
 mod groups;
 mod histories;
 mod host_local;
+mod ipam_claims;
 mod kubectl;
 mod lanes;
 mod large;

@@ -14,6 +14,7 @@ use kube::{Api, Client};
 use serde_json::{Value, json};
 
 use crate::antrea_controller::AntreaControllerSteps;
+use crate::ipam_claims::{CLAIM_CRD, NETWORK_CRD, claim, expect_status, network, ours};
 
 /// A request: verb, group, `resource` or `resource/subresource`, and the object's name if there is one.
 type Asked<'a> = (&'a str, &'a str, &'a str, Option<&'a str>);
@@ -65,6 +66,7 @@ async fn a_token_of_the_service_account_has_exactly_the_rights_of_its_role() {
         ("patch", "", "pods/status", None),
         ("patch", "", "nodes", None),
         ("update", "apps", "statefulsets", None),
+        ("patch", "cilium.io", "ciliumegressgatewaypolicies", None),
         ("patch", ours, "ippools", None),
         ("patch", ours, "externalippools", None),
         ("update", ours, "egresses", None),
@@ -149,6 +151,9 @@ async fn one_of_each(harness: &Harness, space: &str) {
     harness.api.create(Kind::Egress, &egress("gone", &json!({"externalIPPool": "gone"}))).await;
     harness.ledger("a Pod", has_pod).await;
     harness.quiescent().await;
+    harness.api.create(Kind::Network, &network(space, "gone", &ours(&["gone"]))).await;
+    harness.api.create(Kind::IpamClaim, &claim(space, "gone", "gone")).await;
+    expect_status(harness, (space, "gone"), &["10.2.2.101/24"], "SuccessfulAllocation").await;
 }
 
 /// Gives the StatefulSet `gone` another UID, so that its Reservation gets another owner. A Reservation without a
@@ -204,6 +209,7 @@ async fn uses_what_is_granted(mut harness: Harness, manifest: &str) {
     // The objects are deleted while no replica runs, so the bridge asks for each.
     (0..3).for_each(|replica| harness.group.kill(replica));
     harness.api.delete(Kind::StatefulSet, &space, "gone").await;
+    harness.api.delete(Kind::IpamClaim, &space, "gone").await;
     harness.api.until(Kind::Pod, &space, "gone-0", "an end", |it| it.is_none()).await;
     for kind in [Kind::Egress, Kind::IpPool, Kind::ExternalIpPool, Kind::Node] {
         harness.api.delete(kind, "", "gone").await;
@@ -233,10 +239,9 @@ async fn uses_what_is_granted(mut harness: Harness, manifest: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_rights_used_are_the_rights_granted() {
     let fixture = Fixture::empty().await;
-    let networks = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/multus/definition.yaml");
-    fixture.control_plane().kubectl(&["apply", "-f", networks]).expect(0);
-    fixture.control_plane().kubectl(&["wait", "--for=condition=Established", "-f", networks]).expect(0);
-    fixture.at_end(&["delete", "-f", networks]);
+    for crd in [NETWORK_CRD, CLAIM_CRD, "lan/cilium-policy.yaml"] {
+        fixture.install_foreign_crd(crd);
+    }
     // The bridge reads the configuration of an antrea-controller that is at work.
     fixture.define_antrea_controller().await;
     fixture.configure_antrea(&json!({"AntreaIPAM": false, "Egress": false, "ServiceExternalIP": false})).await;

@@ -9,6 +9,7 @@ mod multus;
 mod node_checks;
 mod pods;
 mod restore;
+mod virtual_machines;
 mod wait;
 
 use std::process::ExitCode;

@@ -3,7 +3,6 @@
 use holdfast_e2e::cluster::nodes::{Cluster, NODES};
 use holdfast_e2e::cluster::replicas::Replicas;
 use holdfast_e2e::cluster::workloads::{is_reachable, pod, set_of};
-use holdfast_test_support::ROOT;
 use serde_json::{Value, json};
 
 use crate::wait::eventually;
@@ -16,7 +15,7 @@ fn documented(heading: &str, language: &str) -> &'static str {
     section.split_once(&format!("```{language}\n")).and_then(|(_, rest)| rest.split("```").next()).expect("a block")
 }
 
-fn apply(cluster: &Cluster, manifests: &str) {
+pub fn apply(cluster: &Cluster, manifests: &str) {
     let script = format!("kubectl apply -f - << 'END'\n{manifests}END");
     cluster.shell(&cluster.directory, &script).expect(0);
 }
@@ -28,7 +27,7 @@ fn run(cluster: &Cluster, script: &str) -> String {
 }
 
 /// The addresses that a Pod has beside the default network, once it runs.
-async fn addresses(cluster: &Cluster, name: &str) -> Vec<String> {
+pub async fn addresses(cluster: &Cluster, name: &str) -> Vec<String> {
     cluster.running(name).await;
     let pod: Value = serde_json::from_str(&cluster.kube(&format!("get pod {name} -o json"))).expect("is JSON");
     let status = pod["metadata"]["annotations"]["k8s.v1.cni.cncf.io/network-status"].as_str().expect("is written");
@@ -43,14 +42,10 @@ async fn replaced(cluster: &Cluster, name: &str) -> Vec<String> {
 
 pub async fn each_multus_network_has_a_block_and_an_import_renumbers_nothing(replicas: &Replicas) {
     let cluster = &replicas.cluster;
+    cluster.install_multus();
     for node in NODES {
-        let install = "cp /run/settings/multus/{multus,whereabouts} /opt/cni/bin";
-        cluster.on(node, &format!("{install}; ip link add eth1 link pods up type macvlan mode bridge")).expect(0);
+        cluster.on(node, "ip link add eth1 link pods up type macvlan mode bridge").expect(0);
     }
-    // The controller has started without this CRD.
-    let definition = format!("{ROOT}/tests/e2e/cluster/multus/definition.yaml");
-    cluster.kubectl(&["apply", "-f", &definition]).expect(0);
-    cluster.kubectl(&["wait", "--for=condition=Established", "-f", &definition]).expect(0);
     let joining = |name: &str| {
         let mut pod = cluster.in_networks("multus", pod(name, "", ""));
         pod["metadata"]["annotations"] = json!({"k8s.v1.cni.cncf.io/networks": "legacy"});

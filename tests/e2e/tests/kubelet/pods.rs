@@ -21,6 +21,7 @@ use crate::egress::{
 };
 use crate::multus::each_multus_network_has_a_block_and_an_import_renumbers_nothing;
 use crate::node_checks::a_network_that_sorts_first_is_reported_until_it_is_gone;
+use crate::virtual_machines::a_vm_keeps_its_ip_through_restarts_and_migrations;
 use crate::wait::eventually;
 
 const LAN: &str = "10.88.0.1/16";
@@ -38,6 +39,7 @@ pub const CASES: &[Case<Pods>] = &[
     case!(async a_token_counts_for_its_own_node),
     case!(async after_a_deletion_by_force_the_next_pod_waits),
     case!(async a_lost_node_keeps_addresses_until_it_is_fenced_or_tainted),
+    case!(async a_vm_keeps_its_ip_through_restarts_and_migrations),
     case!(async known_pods_come_back_while_the_group_is_away),
     case!(async kills_of_agent_and_plugin_give_no_address_twice),
     // This leaves the gateway on, and kube-proxy in iptables mode.
@@ -86,13 +88,13 @@ async fn nothing_is_left_when_all_pods_are_deleted(replicas: &Pods) {
     until("all voters are back and pass the check", async || replicas.holdfast("check").code == 0).await;
 }
 
-async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+pub async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     eventually(what, async || holds().await.then_some(())).await;
 }
 
 impl Pods {
     /// The attachments of the Pods whose names begin like this.
-    async fn attachments(&self, pod: &str) -> Vec<Attachment> {
+    pub async fn attachments(&self, pod: &str) -> Vec<Attachment> {
         let all = self.client(0..3).list_attachments(ListAttachmentsRequest::default()).await.expect("it answers");
         all.attachments.into_iter().filter(|it| it.pod.starts_with(&format!("default/{pod}"))).collect()
     }
@@ -116,7 +118,7 @@ impl Pods {
     }
 
     /// Waits until `kubectl describe pod` has a line with all these words.
-    async fn says(&self, name: &str, words: &[&str]) {
+    pub async fn says(&self, name: &str, words: &[&str]) {
         until(&format!("{name} says {words:?}"), async || {
             let described = self.cluster.kubectl(&["describe", "pod", name]).out;
             let found = described.lines().find(|line| words.iter().all(|word| line.contains(word)));
