@@ -13,6 +13,9 @@ const NUMBER: &str = "<number>";
 /// How much the peak resident size may grow, in KiB.
 const GROWTH_MAX: u64 = 300 << 10;
 
+/// A debug build needs half a minute of CPU for one list, and shares the machine with other tests.
+const LIST_TIMEOUT: std::time::Duration = std::time::Duration::from_mins(10);
+
 /// A replica lists fifty thousand Pods of 8 KiB twice. Its peak resident size grows by at most 300 MiB.
 #[tokio::test(flavor = "multi_thread")]
 async fn fifty_thousand_pods_cost_at_most_300_mib() {
@@ -30,14 +33,16 @@ async fn fifty_thousand_pods_cost_at_most_300_mib() {
     tokio::task::block_in_place(|| replica.line(|line| line.contains("\"starting the Kubernetes bridge as leader\"")));
     let before = high_water_mark(&replica);
     let pods = |line: &str| line.contains("\"listed\"") && line.contains("\"Pod\"") && line.contains(&PODS.to_string());
-    tokio::task::block_in_place(|| replica.line(pods));
+    tokio::task::block_in_place(|| replica.line_within(LIST_TIMEOUT, pods));
     let first = high_water_mark(&replica);
     let expired = json!({
         "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure",
         "message": "too old resource version", "reason": "Expired", "code": 410,
     });
     store.with("pods", |pods| pods.send_event("ERROR", &expired.to_string()));
-    tokio::task::block_in_place(|| replica.line(|line| line.contains("\"relisted\"") && line.contains("\"Pod\"")));
+    tokio::task::block_in_place(|| {
+        replica.line_within(LIST_TIMEOUT, |line| line.contains("\"relisted\"") && line.contains("\"Pod\""))
+    });
     let second = high_water_mark(&replica);
     println!("VmHWM: {before} KiB, after the first list {first} KiB, after another {second} KiB");
     assert!(second - before <= GROWTH_MAX, "it grew by {} KiB", second - before);
