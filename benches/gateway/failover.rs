@@ -3,11 +3,14 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use holdfast_e2e::busy_loop::BusyLoop;
+use holdfast_e2e::harness::Kind;
 use holdfast_e2e::lab::Lab;
+use holdfast_e2e::lab::cilium::{Cilium, Verdict};
 use holdfast_e2e::lab::cut::Cut;
 use holdfast_e2e::lab::flows::Flows;
-use holdfast_e2e::lab::host::{Host, MAIN, NODES, SELECTED};
+use holdfast_e2e::lab::host::{Host, MAIN, NODES, SECOND, SELECTED, V4};
 use holdfast_e2e::lab::route::Route;
+use serde_json::json;
 
 const LEASE: Duration = Duration::from_secs(1);
 /// The pause between two datagrams, and so the resolution of a gap.
@@ -20,9 +23,10 @@ const BUSY_LOOPS: usize = 2;
 pub fn run(lab: &mut Lab, is_quick: bool) -> Vec<(String, String)> {
     let (cuts, drains) = if is_quick { (3, 2) } else { (60, 20) };
     lab.main_egress_on(1);
-    let [default_median, default_high] = measure_gaps(lab, drains, power_cut);
+    let [default_median, default_high] = measure_gaps(lab, drains, |lab, node| cut_power(lab, node).1);
     shorten_lease(lab);
-    let [median, high] = measure_gaps(lab, cuts, power_cut).map(|it| it.div_duration_f64(LEASE));
+    let [median, high] =
+        measure_gaps(lab, cuts, |lab, node| cut_power(lab, node).1).map(|it| it.div_duration_f64(LEASE));
     let [drain_median, drain_high] = measure_gaps(lab, drains, drain);
     vec![
         (
@@ -48,6 +52,31 @@ pub fn run_under_load(lab: &mut Lab, is_quick: bool) -> Vec<(String, String)> {
     let (failovers, lapses) = watch(lab, Duration::from_secs(seconds));
     let case = format!("A lease of 1 s for {seconds} s, beside {BUSY_LOOPS} busy loops");
     vec![(case, format!("{failovers} false failovers, {lapses} expired leases"))]
+}
+
+/// The same for a Cilium policy. Its IP is on the Node of the Egress, so each cut measures both.
+pub fn run_with_cilium(lab: &mut Lab, is_quick: bool) -> Vec<(String, String)> {
+    let (cuts, cilium, address) = (if is_quick { 3 } else { 11 }, Cilium::start(lab), SECOND[V4]);
+    let annotations = json!({"holdfast.dev/external-ip-pool": "four", "holdfast.dev/egress-ip": address});
+    let gateway = json!({"nodeSelector": {"matchLabels": {"no": "node"}}});
+    let spec = json!({"selectors": [], "destinationCIDRs": ["0.0.0.0/0"], "egressGateway": gateway});
+    // A new leader looks for the CRD at once.
+    lab.replicas.holdfast("leader transfer");
+    lab.objects
+        .create(Kind::CiliumPolicy, &json!({"metadata": {"name": "shop", "annotations": annotations}, "spec": spec}));
+    lab.main_egress_on(1);
+    cilium.expect_gateway("shop", address, 0);
+    let measure = |node| {
+        lab.replicas.move_to("cilium:shop", &[address], node);
+        cilium.expect("shop", |it| it == Verdict::Snat(node, address));
+        let (cut_at, own) = cut_power(lab, node);
+        let (_, moved_at) = cilium.expect("shop", |it| matches!(it, Verdict::Snat(other, _) if other != node));
+        (moved_at - cut_at).div_duration_f64(own)
+    };
+    let mut ratios: Vec<f64> = NODES.into_iter().cycle().take(cuts).map(measure).collect();
+    ratios.sort_by(f64::total_cmp);
+    let case = format!("A power cut: until a Cilium policy names the next Node ÷ an Egress's failover ({cuts} cuts)");
+    vec![(case, format!("p50 {:.2}, at worst {:.2}", ratios[cuts / 2], ratios[cuts - 1]))]
 }
 
 fn shorten_lease(lab: &mut Lab) {
@@ -76,15 +105,16 @@ fn begin_on(lab: &mut Lab, node: u8) -> (Flows, SystemTime) {
     (flows, began)
 }
 
-fn power_cut(lab: &mut Lab, node: u8) -> Duration {
+/// Returns the moment of the cut, and the gap.
+fn cut_power(lab: &mut Lab, node: u8) -> (Instant, Duration) {
     lab.expect_witnesses(&NODES);
     let (_flows, began) = begin_on(lab, node);
-    let cut = Cut::off_the_lan(node);
+    let (cut_at, cut) = (Instant::now(), Cut::off_the_lan(node));
     lab.agent(node).kill();
     let gap = lab.observer.expect_gap(node, began);
     cut.mend();
     lab.revive();
-    gap
+    (cut_at, gap)
 }
 
 fn drain(lab: &mut Lab, node: u8) -> Duration {

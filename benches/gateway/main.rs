@@ -25,7 +25,7 @@ struct Options {
     #[arg(long)]
     quick: bool,
     /// Measure only this part
-    #[arg(long, value_parser = ["failover", "load", "throughput"])]
+    #[arg(long, value_parser = ["failover", "cilium", "load", "throughput"])]
     only: Option<String>,
     /// Cargo passes this
     #[arg(long, hide = true)]
@@ -46,8 +46,12 @@ fn main() -> ExitCode {
 fn measure(options: &Options, directory: PathBuf) {
     let mut lab = Lab::start(directory);
     // The last part leaves its Egresses behind.
-    let parts: [(&str, Part); 3] =
-        [("failover", failover::run), ("load", failover::run_under_load), ("throughput", throughput::run)];
+    let parts: [(&str, Part); 4] = [
+        ("failover", failover::run),
+        ("cilium", failover::run_with_cilium),
+        ("load", failover::run_under_load),
+        ("throughput", throughput::run),
+    ];
     for (_, part) in parts.into_iter().filter(|(name, _)| options.only.as_deref().is_none_or(|only| only == *name)) {
         lab.heal();
         for (case, result) in part(&mut lab, options.quick) {

@@ -13,17 +13,26 @@ use holdfast_k8s_objects::{CiliumPolicy, Object};
 use holdfast_k8s_status::{Realisations, Realised};
 use holdfast_k8s_translate::{CiliumRequest, is_managed_policy, parse_cilium_request};
 use holdfast_statemachine::command::{DeleteEgress, EgressItem, PutEgress};
-use holdfast_statemachine::row::{EgressRow, Holder};
-use holdfast_statemachine::{Ledger, Name, PoolId, PoolKind, Source, pool_spec};
+use holdfast_statemachine::row::EgressRow;
+use holdfast_statemachine::{Ledger, Name, PoolId, PoolKind, Source, Waiting, pool_spec};
 use serde_json::{Value, json};
 
 /// Cilium selects Nodes only by labels.
 const HOSTNAME: &str = "kubernetes.io/hostname";
 
-/// A Node that no selector can single out.
+/// Why a valid policy selects no Node until an operator acts.
 #[derive(Debug, thiserror::Error)]
-#[error("Node {0} hosts the egress IP, but needs a unique label {HOSTNAME}; until then the policy selects no Node")]
-pub struct AmbiguousNode(Name);
+pub enum Blocker {
+    #[error("Node {0} hosts the egress IP, but needs a unique label {HOSTNAME}")]
+    AmbiguousNode(Name),
+    #[error(
+        "spec.destinationCIDRs has {cidr}, which Cilium would reach from the Node's own IP instead of {address}: make one \
+         policy for each IP family"
+    )]
+    OtherFamily { cidr: Name, address: IpAddr },
+    #[error("{0}")]
+    Waiting(Box<Waiting>),
+}
 
 pub fn as_policy(live: &Live) -> Option<&CiliumPolicy> {
     if let Ok(Object::CiliumPolicy(policy)) = &live.object { Some(policy) } else { None }
@@ -35,12 +44,12 @@ fn select_no_node() -> Value {
     json!({"matchExpressions": [requirement("Exists"), requirement("DoesNotExist")]})
 }
 
-fn select_node(ledger: &Ledger, node: &Name) -> Result<Value, AmbiguousNode> {
+fn select_node(ledger: &Ledger, node: &Name) -> Result<Value, Blocker> {
     let nodes = ledger.tables().nodes();
     let hostname = nodes.get(node).and_then(|row| row.labels.get(HOSTNAME));
     let is_unique =
         |hostname: &&Name| nodes.values().filter(|row| row.labels.get(HOSTNAME) == Some(hostname)).count() == 1;
-    let hostname = hostname.filter(is_unique).ok_or_else(|| AmbiguousNode(node.clone()))?;
+    let hostname = hostname.filter(is_unique).ok_or_else(|| Blocker::AmbiguousNode(node.clone()))?;
     Ok(json!({"matchLabels": {HOSTNAME: hostname}}))
 }
 
@@ -49,6 +58,10 @@ pub fn find_selected_node(ledger: &Ledger, policy: &CiliumPolicy) -> Option<Name
     let hostname = policy.spec.egress_gateway.node_selector["matchLabels"][HOSTNAME].as_str()?;
     let mut nodes = ledger.tables().nodes().iter();
     nodes.find(|(_, row)| row.labels.get(HOSTNAME).is_some_and(|it| it == hostname)).map(|(name, _)| name.clone())
+}
+
+pub fn has_policy_egresses(ledger: &Ledger) -> bool {
+    list_egresses(ledger, "").next().is_some()
 }
 
 /// The Egresses of policies whose names start with `prefix`.
@@ -74,9 +87,8 @@ fn resolve_request(ledger: &Ledger, policy: &CiliumPolicy) -> Option<CiliumReque
             CiliumRequest { pool, address: address.or(named.filter(is_in_pool)) }
         }),
         Err(_) if is_managed_policy(policy) => {
-            let grant = ledger.tables().grants().get(&named?)?;
-            let is_ours = matches!(&grant.holder, Holder::Egress { name } if name.starts_with(EGRESS_PREFIX));
-            is_ours.then_some(CiliumRequest { pool: grant.pool.name, address: named })
+            let pool = ledger.pool_with(named?).filter(|pool| pool.kind == PoolKind::ExternalIpPool)?;
+            Some(CiliumRequest { pool: pool.name.clone(), address: named })
         }
         Err(_) => None,
     }
@@ -88,8 +100,8 @@ fn find_egress<'a>(
     policy: &CiliumPolicy,
     request: &CiliumRequest,
 ) -> Option<(&'a Name, &'a EgressRow)> {
-    let mut candidates = list_egresses(ledger, if request.address.is_some() { "" } else { &policy.metadata.name });
-    candidates.find(|(_, row)| {
+    let candidates = list_egresses(ledger, if request.address.is_some() { "" } else { &policy.metadata.name });
+    let matching = candidates.filter(|(_, row)| {
         let Some(item) = row.items.first().filter(|item| item.pool.as_ref() == Some(&request.pool)) else {
             return false;
         };
@@ -99,7 +111,9 @@ fn find_egress<'a>(
                 policy.metadata.uid.as_ref() == Some(&row.uid) && (item.granted().is_some() || item.asked.is_none())
             }
         }
-    })
+    });
+    // One may wait for the IP that the ledger chose for another.
+    matching.min_by_key(|(_, row)| row.items[0].granted().is_none())
 }
 
 /// The Egress of each policy that requests an IP, whether or not the ledger has it yet. Each is listed once.
@@ -154,25 +168,19 @@ pub fn compute_gateway_update(
     ledger: &Ledger,
     live: &Live,
     realised: impl Fn(&Name) -> Option<Realisations>,
-) -> (Option<Value>, Option<AmbiguousNode>) {
+) -> (Option<Value>, Option<Blocker>) {
     let Some(policy) = as_policy(live) else { return (None, None) };
     let Some(request) = resolve_request(ledger, policy) else { return (withdraw_gateway(live, policy), None) };
-    let mut hosted = None;
-    if let Some((egress, row)) = find_egress(ledger, policy, &request) {
+    let mut hosted = Ok(None);
+    if let Some((egress, _)) = find_egress(ledger, policy, &request) {
         let Some(states) = realised(egress) else { return (None, None) };
-        hosted =
-            row.items.first().and_then(|item| item.granted()).and_then(|address| match &states.get(&address)?.state {
-                Realised::On(node) | Realised::Impaired(node, _) => {
-                    Some(select_node(ledger, node).map(|it| (it, address)))
-                }
-                Realised::Unplaced | Realised::Pending(_) | Realised::Blocked(_) => None,
-            });
+        hosted = find_host(ledger, policy, egress, &states);
     }
     let now = &policy.spec.egress_gateway;
     // Cilium does not notice an address that appears later, so a policy gets a new IP only with its Node.
     let ((selector, address), error) = match hosted {
-        Some(Ok((selector, address))) => ((selector, Some(address)), None),
-        other => ((select_no_node(), now.address()), other.and_then(Result::err)),
+        Ok(Some((selector, address))) => ((selector, Some(address)), None),
+        other => ((select_no_node(), now.address()), other.err()),
     };
     let is_current = selector == now.node_selector && address == now.address();
     let mut gateway = json!({"nodeSelector": selector});
@@ -182,11 +190,74 @@ pub fn compute_gateway_update(
     ((!is_current).then_some(gateway), error)
 }
 
+/// The selector of the Node that has confirmed the IP of a policy's Egress, and that IP.
+fn find_host(
+    ledger: &Ledger,
+    policy: &CiliumPolicy,
+    egress: &Name,
+    states: &Realisations,
+) -> Result<Option<(Value, IpAddr)>, Blocker> {
+    let Some(address) = ledger.tables().egresses()[egress].items[0].granted() else {
+        let lasting = ledger.item_waiting(egress, 0).filter(|it| !matches!(it, Waiting::Queued | Waiting::NotAdopted));
+        return lasting.map_or(Ok(None), |waiting| Err(Blocker::Waiting(waiting.into())));
+    };
+    if let Some(cidr) = policy.spec.destination_cidrs.iter().find(|cidr| cidr.contains(':') != address.is_ipv6()) {
+        return Err(Blocker::OtherFamily { cidr: cidr.clone(), address });
+    }
+    match states.get(&address).map(|it| &it.state) {
+        Some(Realised::On(node) | Realised::Impaired(node, _)) => Ok(Some((select_node(ledger, node)?, address))),
+        Some(Realised::Unplaced | Realised::Pending(_) | Realised::Blocked(_)) | None => Ok(None),
+    }
+}
+
 /// Takes back our fields from a policy that requests no IP. The CRD requires a selector, and without an IP Cilium would
-/// send from the Node's own, so a selector that is still ours selects no Node.
+/// send from the Node's own. So a selector that is still ours selects no Node, and a user's selector keeps the IP.
 fn withdraw_gateway(live: &Live, policy: &CiliumPolicy) -> Option<Value> {
     let is_ours = |field| live.managers.iter().any(|it| it.is_holdfast() && it.owns(&["spec", "egressGateway", field]));
-    let selects_node = is_ours("nodeSelector") && policy.spec.egress_gateway.node_selector != select_no_node();
-    let gateway = if is_ours("nodeSelector") { json!({"nodeSelector": select_no_node()}) } else { json!({}) };
-    (is_ours("egressIP") || selects_node).then_some(gateway)
+    let now = &policy.spec.egress_gateway;
+    if is_ours("nodeSelector") {
+        (is_ours("egressIP") || now.node_selector != select_no_node())
+            .then(|| json!({"nodeSelector": select_no_node()}))
+    } else {
+        // Cilium ignores a policy that has both.
+        (is_ours("egressIP") && !now.interface.is_empty()).then(|| json!({}))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_k8s_client::{ExternalIpPools, Watchable};
+    use holdfast_statemachine::Action;
+
+    use super::*;
+    use crate::in_memory::InMemory;
+    use crate::ledger::Ledger as _;
+
+    fn policy(name: &str, annotations: &Value, egress_ip: &str) -> CiliumPolicy {
+        let metadata = json!({"name": name, "uid": name, "annotations": annotations});
+        serde_json::from_value(json!({"metadata": metadata, "spec": {"egressGateway": {"egressIP": egress_ip}}}))
+            .expect("a policy")
+    }
+
+    #[test]
+    fn a_policy_that_chose_an_ip_shares_it_with_one_that_was_allocated_it_first() {
+        let spec = json!({"ipRanges": [{"start": "10.0.0.1", "end": "10.0.0.9"}], "nodeSelector": {}});
+        let (_, pool) = ExternalIpPools::reduce_for_cache(json!({"metadata": {"name": "p", "uid": "1"}, "spec": spec}))
+            .expect("is kept");
+        let ledger = InMemory::new();
+        ledger.apply(vec![pool.desired_action().expect("it is declared")]);
+        let plan = |policies: &[&CiliumPolicy]| {
+            ledger.read(|it| Vec::from_iter(plan_egresses(it, policies).into_iter().map(|(_, put)| put)))
+        };
+        let any = json!({"holdfast.dev/external-ip-pool": "p"});
+        let chooser =
+            policy("a", &json!({"holdfast.dev/external-ip-pool": "p", "holdfast.dev/egress-ip": "10.0.0.1"}), "");
+        ledger.apply(plan(&[&policy("z", &any, ""), &chooser]).into_iter().map(Action::PutEgress).collect());
+
+        let policies = [&policy("z", &any, "10.0.0.1"), &chooser];
+        let planned = plan(&policies);
+        assert_eq!(Vec::from_iter(planned.iter().map(|put| &*put.name)), ["cilium:z"]);
+        let unused = ledger.read(|it| find_unused_egresses(it, &policies, &planned));
+        assert_eq!(Vec::from_iter(unused.iter().map(|delete| &*delete.name)), ["cilium:a"]);
+    }
 }

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 use super::pass::{Next, Part, Pass};
 use super::requests::{Failure, apply_gateway};
 use crate::gateway::GatewayStatus;
-use crate::gateway::cilium::compute_gateway_update;
+use crate::gateway::cilium::{compute_gateway_update, has_policy_egresses};
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 
@@ -22,7 +22,9 @@ pub async fn write_gateway<L: Ledger, M: Default>(
     for _ in 0..ATTEMPTS {
         let Some(live) = pass.newest_version() else { return Next::Gone };
         let update = ledger.read(|ledger| {
-            let is_supported = rules::supports_cilium_policies(ledger.tables().clock().rules);
+            // Adoption makes Egresses at any cluster version.
+            let is_supported =
+                rules::supports_cilium_policies(ledger.tables().clock().rules) || has_policy_egresses(ledger);
             is_supported.then(|| compute_gateway_update(ledger, &live, |egress| gateway.realised(egress)).0)?
         });
         let Some(update) = update else {

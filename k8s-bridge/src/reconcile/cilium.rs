@@ -15,7 +15,9 @@ use tokio::time::timeout;
 
 use super::reconciler::Reconciler;
 use crate::gateway::GatewayStatus;
-use crate::gateway::cilium::{as_policy, compute_gateway_update, find_unused_egresses, plan_egresses};
+use crate::gateway::cilium::{
+    Blocker, as_policy, compute_gateway_update, find_unused_egresses, has_policy_egresses, plan_egresses,
+};
 use crate::ledger::Ledger;
 use crate::watch::SyncState;
 
@@ -30,8 +32,10 @@ impl<L: Ledger> Reconciler<L> {
         let mut versions = BTreeMap::<Key, Name>::new();
         loop {
             // An incomplete list would release IPs that policies still name.
-            if matches!(self.objects.cache.sync_state(Kind::CiliumPolicy), Some(SyncState::Synced | SyncState::Missing))
-            {
+            let state = self.objects.cache.sync_state(Kind::CiliumPolicy);
+            if state == Some(SyncState::Denied) && self.ledger.read(has_policy_egresses) {
+                self.feedback.report.failed(&"RBAC denies listing CiliumEgressGatewayPolicies, so none follows its IP");
+            } else if matches!(state, Some(SyncState::Synced | SyncState::Missing)) {
                 let mut policies = self.objects.cache.list(Kind::CiliumPolicy);
                 policies.sort_by_key(|(_, live)| as_policy(live).and_then(|it| it.metadata.creation_timestamp));
                 for (key, live) in &policies {
@@ -101,8 +105,12 @@ impl<L: Ledger> Reconciler<L> {
                 let not_yet = Rejection::NotYet { what: "a Cilium policy".into(), needs: 3, in_force };
                 return Some(((&not_yet).into(), not_yet.to_string()));
             }
-            let (_, error) = compute_gateway_update(ledger, live, |egress| gateway.realised(egress));
-            Some((ConditionReason::ASSIGNMENT_ERROR, error?.to_string()))
+            let blocker = compute_gateway_update(ledger, live, |egress| gateway.realised(egress)).1?;
+            let reason = match &blocker {
+                Blocker::Waiting(_) => ConditionReason::ALLOCATION_ERROR,
+                Blocker::AmbiguousNode(_) | Blocker::OtherFamily { .. } => ConditionReason::ASSIGNMENT_ERROR,
+            };
+            Some((reason, format!("the policy selects no Node: {blocker}")))
         })
     }
 }

@@ -73,7 +73,7 @@ impl<L: Ledger> Adoption<L> {
         self.wait_for_cluster_version().await;
         self.wait_for_optional_kinds().await;
         if is_restored {
-            for release in self.claims().release_recreated_ipam_claims() {
+            for release in self.claims().release_outdated_ipam_claims() {
                 self.propose_with_retry(release).await?;
             }
             self.update_pools().await?;
@@ -121,12 +121,12 @@ impl<L: Ledger> Adoption<L> {
         timeout(VERSION_WAIT, settled).await.ok();
     }
 
-    /// Their objects may have addresses too. They are watched in mode `standalone`, from cluster version 2 on.
+    /// Their objects may have addresses too. They are watched in mode `standalone`, networks from cluster version 2 on.
     async fn wait_for_optional_kinds(&self) {
-        let are_watched = self.ledger.read(|it| rules::reserves_by_network(it.tables().clock().rules));
-        for kind in [Kind::Network, Kind::IpamClaim, Kind::CiliumPolicy] {
+        let has_networks = self.ledger.read(|it| rules::reserves_by_network(it.tables().clock().rules));
+        for kind in [Kind::IpamClaim, Kind::CiliumPolicy].into_iter().chain(has_networks.then_some(Kind::Network)) {
             let began = Instant::now();
-            while are_watched && self.mode == Mode::Standalone && !self.objects.cache.is_settled(kind) {
+            while self.mode == Mode::Standalone && !self.objects.cache.is_settled(kind) {
                 if began.elapsed() > REQUEST_TIMEOUT {
                     self.feedback.report.failed(&format_args!("the import waits for the list of each {}", kind.name()));
                 }

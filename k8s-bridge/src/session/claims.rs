@@ -67,8 +67,11 @@ impl<L: Ledger> Claims<'_, L> {
             let pool = PoolId { kind: PoolKind::IpPool, name: key.name.clone() };
             for item in listed_items(&live.status) {
                 match self.parse_entry(item) {
-                    // The claim's own status is complete, and says whose it is.
-                    Ok((_, AdoptedBy::Owner(Owner::Named { name, .. }))) if is_ipam_claim_owner(&name) => {}
+                    Ok((address, AdoptedBy::Owner(Owner::Named { name, .. })))
+                        if let Some(id) = parse_claim_owner(&name) =>
+                    {
+                        reserved.extend(self.adopt_listed_claim(&pool, address, id));
+                    }
                     Ok((_, by)) if self.mode == Mode::Antrea && !self.is_active_ordinal(&key.name, &by) => {}
                     Err(_) if self.mode == Mode::Antrea => {}
                     Ok((address, by)) => {
@@ -253,9 +256,10 @@ impl<L: Ledger> Claims<'_, L> {
     }
 }
 
-/// Whether an owner in a pool's status is `IPAMClaim NAMESPACE/NAME`.
-fn is_ipam_claim_owner(name: &str) -> bool {
-    name.split_once(' ').is_some_and(|(kind, name)| kind == Kind::IpamClaim.name() && name.contains('/'))
+/// Parses `IPAMClaim NAMESPACE/NAME`, an owner in a pool's status.
+fn parse_claim_owner(owner: &str) -> Option<StatefulSetId> {
+    let (namespace, name) = owner.strip_prefix(Kind::IpamClaim.name())?.strip_prefix(' ')?.split_once('/')?;
+    Some(StatefulSetId::for_claim(namespace, name))
 }
 
 fn listed_pod(namespace: &Name, name: &Name) -> ListedPod {

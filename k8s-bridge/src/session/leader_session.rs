@@ -240,7 +240,11 @@ impl<L: Ledger> LeaderSession<L> {
                 spawn_informer::<Nodes>(&informer, tasks),
                 spawn_informer::<Egresses>(&informer, tasks),
             ]);
-            let ledger = self.ledger.clone();
+            let (ledger, optional) = (self.ledger.clone(), informer.clone());
+            tasks.spawn(async move {
+                let claims = optional.clone().watch_optional_kind::<IpamClaims>();
+                tokio::join!(claims, optional.watch_optional_kind::<CiliumPolicies>());
+            });
             tasks.spawn(async move {
                 // Without networks in the cache, no action needs more than cluster version 1.
                 let mut revision = ledger.revision();
@@ -249,11 +253,7 @@ impl<L: Ledger> LeaderSession<L> {
                         return std::future::pending().await;
                     }
                 }
-                tokio::join!(
-                    informer.clone().watch_optional_kind::<Networks>(),
-                    informer.clone().watch_optional_kind::<IpamClaims>(),
-                    informer.watch_optional_kind::<CiliumPolicies>(),
-                );
+                informer.watch_optional_kind::<Networks>().await;
             });
         }
         listed

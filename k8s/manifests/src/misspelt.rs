@@ -92,7 +92,7 @@ mod tests {
             ("projectcalico.org/v3", "IPPool"),
             ("kubeovn.io/v1", "IPPool"),
             ("whereabouts.cni.cncf.io/v1alpha1", "IPPool"),
-            ("k8s.cni.cncf.io/v1beta1", "MultiNetworkPolicy IPAMClaim"),
+            ("k8s.cni.cncf.io/v1beta1", "MultiNetworkPolicy"),
             ("longhorn.io/v1beta2", "Node"),
             ("apps.kruise.io/v1beta1", "StatefulSet"),
         ] {

@@ -27,10 +27,13 @@ pub struct CiliumPolicy {
     pub spec: CiliumPolicySpec,
 }
 
-/// `spec` of a policy, without its selectors and destinations.
+/// `spec` of a policy, without its selectors.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct CiliumPolicySpec {
+    /// The destinations.
+    #[serde(rename = "destinationCIDRs")]
+    pub destination_cidrs: Vec<Name>,
     /// The gateway.
     pub egress_gateway: CiliumGateway,
     /// If there are any, Cilium uses these instead.

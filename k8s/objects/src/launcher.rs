@@ -28,10 +28,15 @@ impl Launcher {
         })
     }
 
+    /// Whether KubeVirt made this Pod for a VM that already ran. It never restarts a Pod, so its sandbox is a target's.
+    pub fn is_migration_target(&self) -> bool {
+        self.migration.is_some()
+    }
+
     /// Whether this Pod is the target of a live migration from `source`.
     pub fn is_migration_target_of(&self, source: &Launcher) -> bool {
         self.instance_uid == source.instance_uid
-            && self.migration.is_some()
+            && self.is_migration_target()
             && self.migration != source.migration
             && self.created >= source.created
     }

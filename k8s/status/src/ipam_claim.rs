@@ -37,7 +37,9 @@ pub fn claim_status(
         (Some(refusal), _) => (ConditionReason::INTERNAL_ERROR, refusal.message.clone()),
         (None, Some(row)) if row.waiting.is_some() => describe_wait(&ledger.reservation_waiting(id))?,
         (None, Some(row)) if row.pending.is_none() => {
-            status["ips"] = addresses.iter().map(|address| format_cidr(ledger, *address)).collect::<Option<_>>()?;
+            // It may still hold an IP of a family that its network no longer has.
+            let pools = &row.spec.as_ref()?.pools;
+            status["ips"] = addresses.iter().filter_map(|address| format_cidr(ledger, pools, *address)).collect();
             (ConditionReason::SUCCESSFUL_ALLOCATION, "IP addresses successfully allocated".to_owned())
         }
         (None, _) => return None,
@@ -59,8 +61,10 @@ pub fn claim_status(
     Some(status)
 }
 
-fn format_cidr(ledger: &Ledger, address: IpAddr) -> Option<String> {
-    let pool = ledger.tables().pools().get(ledger.pool_with(address)?)?;
+/// `None` unless the address is in one of these pools.
+fn format_cidr(ledger: &Ledger, pools: &[Name], address: IpAddr) -> Option<String> {
+    let pool = ledger.tables().grants().get(&address)?.pool;
+    let pool = ledger.tables().pools().get(&pool).filter(|_| pools.contains(&pool.name))?;
     Some(format!("{address}/{}", pool.wanted.subnet.as_ref()?.prefix_length))
 }
 

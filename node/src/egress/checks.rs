@@ -171,8 +171,8 @@ impl Plan<'_> {
         };
         let (address, exit) = self.exits.iter().find(|(it, exit)| !exit.is_routed && !is_beside_node_ip(**it))?;
         Some(format!(
-            "egress IP {address} is not in the subnet of the Node's IP, so Cilium may masquerade other Pods to it on {}: \
-             check the primary address in `cilium-dbg shell -- db/show node-addresses`",
+            "egress IP {address} is not in the subnet of the Node's IP, so check that the Node routes its traffic \
+             through {}, and that Cilium does not masquerade other Pods to it (`cilium-dbg shell -- db/show node-addresses`)",
             self.network.links.get(&exit.link)?.name
         ))
     }

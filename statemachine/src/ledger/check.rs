@@ -181,7 +181,9 @@ impl Ledger {
     ) -> Option<(&AttachmentId, &AttachmentRow)> {
         let user =
             |id: &AttachmentId, row: &AttachmentRow| (id.node.clone(), id.interface.clone(), row.pod.uid.clone());
-        let mut others = self.attachments_of(address).filter(|(other, theirs)| user(other, theirs) != user(id, row));
+        // Only earlier attachments count, so that each pair is reported once.
+        let earlier = self.attachments_of(address).filter(|(other, _)| *other < id);
+        let mut others = earlier.filter(|(other, theirs)| user(other, theirs) != user(id, row));
         let (first, theirs) = others.next()?;
         let may_be_migration = rules::supports_ipam_claims(self.tables().clock().rules)
             && first.node != id.node

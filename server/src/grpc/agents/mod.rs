@@ -249,8 +249,9 @@ impl AgentService {
         Ok((wish.reservations, claim.map(|it| ClaimedInterface { claim: it.claim, launcher: wish.launcher, in_use })))
     }
 
-    /// Proposes an attachment as soon as the ledger accepts it. Waits for at most `ATTACH_WAIT`.
-    async fn propose_attach(&self, call: &AgentCall, mut attach: Attach, in_use: bool) -> Result<(), AttachError> {
+    /// Proposes an attachment as soon as the ledger accepts it. Waits for at most `ATTACH_WAIT`. Returns whether it
+    /// has an IPAMClaim's addresses for the target of a live migration.
+    async fn propose_attach(&self, call: &AgentCall, mut attach: Attach, in_use: bool) -> Result<bool, AttachError> {
         let until = call.deadline.min(Instant::now() + ATTACH_WAIT);
         let (reservations, claim) = self.fill_attach_from_pod(call, &mut attach, in_use).await?;
         let pod = &attach.pod;
@@ -265,13 +266,14 @@ impl AgentService {
                     Some(claim) => self.node.read(|ledger| claim.build_action(ledger, &call.pods, attach.clone()))?,
                     None => Action::Attach(attach.clone()),
                 });
+                let is_claimed = matches!(command.action, Action::AttachClaim(_));
                 // Keep commands that would be rejected out of the log.
                 let refusal = match self.node.preview(&command) {
                     Ok(_) => self.propose(call, vec![command]).await?,
                     Err(rejection) => Some(rejection),
                 };
                 match refusal {
-                    None => return Ok(()),
+                    None => return Ok(is_claimed && claim.is_some_and(|it| it.is_migration_target())),
                     Some(Rejection::Detached { .. }) => return Err(AttachError::Detached),
                     // The bridge may be a moment behind the claim.
                     Some(Rejection::Unknown { kind, name }) if kind == "IPAMClaim" => AttachError::NotYet(format!(
@@ -346,10 +348,10 @@ impl Agent for AgentService {
         let id = attach.id.clone();
         let mut response = v1::AttachResponse::default();
         match self.propose_attach(&call, attach, request.get_ref().in_use).await {
-            Ok(()) => {
+            Ok(is_migration_target) => {
                 let row = self.node.read(|it| it.tables().attachments().get(&id).cloned());
                 let row = row.ok_or_else(|| rejection_status(&Rejection::Detached { id }))?;
-                response.is_migration_target = self.node.read(|it| ipam_claims::is_shared(it, &row));
+                response.is_migration_target = is_migration_target;
                 (response.addresses, response.pod_uid) =
                     (messages::encode_addresses(&row), runtime_uid(&row.pod.uid).into());
             }

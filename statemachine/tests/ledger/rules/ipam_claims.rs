@@ -109,6 +109,7 @@ fn a_migration_has_two_pods_and_ends_with_one<M: Machine>() {
     assert!(has_address(&fixture, &recreated));
 
     fixture.act(Action::Fence(Fence { node: "a".into() }));
+    fixture.after(0);
     assert!(!has_address(&fixture, &source) && has_address(&fixture, &target));
     fixture.act(claim(third, Some("target")));
 }

@@ -159,8 +159,16 @@ fn virtual_machine() -> BoxedStrategy<Vec<Action>> {
         1 => launcher().prop_map(Action::Attach),
         1 => Just(Action::ReleaseReservation(ReleaseReservation { id, uid: name("u1") })),
     ];
-    (prop_oneof![6 => Just(3), 1 => Just(2)], declare, vec(turn, 2..10))
-        .prop_map(|(version, declare, turns)| [vec![raise_rules(version), declare], turns].concat())
+    // Random turns rarely make a valid migration.
+    let migration = [("l0", "node3", None), ("l1", "node4", Some(name("l0")))].map(|(uid, node, migration_peer)| {
+        let attach = attach(node, &format!("{uid}-first"), &uid.replace('l', "launcher-"), uid);
+        let attach = Attach { pools: vec![name("a")], network: name("net"), ..attach };
+        Action::AttachClaim(AttachClaim { attach, claim: name("vm"), uid: name("u1"), migration_peer })
+    });
+    (prop_oneof![6 => Just(3), 1 => Just(2)], declare, 0..=migration.len(), vec(turn, 2..8))
+        .prop_map(move |(version, declare, steps, turns)| {
+            [&[raise_rules(version), declare], &migration[..steps], &turns].concat()
+        })
         .boxed()
 }
 

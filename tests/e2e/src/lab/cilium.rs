@@ -51,7 +51,7 @@ impl Cilium {
             (watcher(lab.objects.api.of(Kind::CiliumPolicy, ""), Config::default()), verdicts.clone());
         let watch = lab.objects.runtime.spawn(policies.default_backoff().applied_objects().for_each(move |policy| {
             if let Ok(policy) = policy {
-                let (now, verdict) = (Instant::now(), choose_gateway(&policy.data["spec"]["egressGateway"], &labels));
+                let (now, verdict) = (Instant::now(), choose_gateway(&policy.data["spec"], &labels));
                 let mut all = seen.lock();
                 let history = all.entry(policy.name_any()).or_default();
                 history.extend((history.last().map(|it| it.0) != Some(verdict)).then_some((verdict, now)));
@@ -90,10 +90,13 @@ impl Drop for Cilium {
 }
 
 /// The first Node by name whose labels match.
-fn choose_gateway(gateway: &Value, labels: &[Value; 4]) -> Verdict {
+fn choose_gateway(spec: &Value, labels: &[Value; 4]) -> Verdict {
+    let (gateway, destinations) =
+        (&spec["egressGateway"], spec["destinationCIDRs"].as_array().expect("it is required"));
+    let has_family = |address: IpAddr| destinations.iter().all(|it| it.to_string().contains(':') == address.is_ipv6());
     let chosen = NODES.into_iter().zip(labels).find(|(_, labels)| matches_selector(&gateway["nodeSelector"], labels));
     let Some((node, _)) = chosen else { return Verdict::NoGateway };
-    match gateway["egressIP"].as_str().and_then(|it| it.parse().ok()) {
+    match gateway["egressIP"].as_str().and_then(|it| it.parse().ok()).filter(|it| has_family(*it)) {
         Some(address) if Host::Node(node).egress_addresses().contains(&address) => Verdict::Snat(node, address),
         Some(_) => Verdict::NoEgressIp(node),
         None => Verdict::Leak(node),

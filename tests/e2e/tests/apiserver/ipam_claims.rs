@@ -78,9 +78,16 @@ async fn a_claim_gets_and_keeps_its_ips_by_the_rules_of_the_pool() {
     harness.api.delete(Kind::IpamClaim, &space, "third").await;
     expect_status(&harness, (&space, "fourth"), &["10.9.8.13/24"], "SuccessfulAllocation").await;
 
+    harness.api.delete(Kind::Network, &space, "of-dual").await;
+    harness.api.create(Kind::Network, &network(&space, "dual", &ours(&["four"]))).await;
+    expect_status(&harness, (&space, "dual"), &["10.9.8.11/24", "fd09::10/64"], "IPAddressConflict").await;
+    set_ips(&harness, &space, "dual", &[]).await;
+    expect_status(&harness, (&space, "dual"), &["10.9.8.11/24"], "SuccessfulAllocation").await;
+
     harness.api.delete(Kind::Network, &space, "of-lan").await;
     harness.seen().await;
-    harness.group.holdfast(&["explain", "ipamclaim", &format!("{space}/moved")]).expect(0).line("10.9.8.15");
+    let explained = harness.group.holdfast(&["explain", "ipamclaim", &format!("{space}/moved")]).expect(0).out;
+    assert!(explained.contains("holds 1 address (10.9.8.15)"), "{explained}");
     let foreign = harness.api.get(Kind::IpamClaim, &space, "foreign").await.expect("is there");
     assert_eq!(foreign["status"], json!({"ips": ["10.9.8.16/24"]}));
     assert_eq!(harness.api.list_in(Kind::Reservation, &space).await, [Value::Null; 0]);
@@ -103,20 +110,29 @@ async fn claims_keep_their_ips_through_a_restore_and_a_reinstall() {
     for (name, last) in [("kept", 10), ("deleted", 11), ("recreated", 12)] {
         create(&harness, name, last).await;
     }
+    harness.api.create(Kind::IpPool, &pool("old", &[range("10.9.7.10", "10.9.7.19")], "10.9.7.1", 24)).await;
+    harness.api.create(Kind::Network, &network(&space, "moving", &ours(&["old"]))).await;
+    harness.api.create(Kind::IpamClaim, &claim(&space, "moved", "moving")).await;
+    expect_status(&harness, (&space, "moved"), &["10.9.7.10/24"], "SuccessfulAllocation").await;
     let backup = harness.group.data(0).with_file_name("backup");
     harness.group.holdfast(&["snapshot", "save", backup.to_str().expect("text")]).expect(0);
     for name in ["deleted", "recreated"] {
         harness.api.delete(Kind::IpamClaim, &space, name).await;
     }
-    harness.ledger("one claim", |rows| rows.grants.len() == 1).await;
+    harness.ledger("two claims", |rows| rows.grants.len() == 2).await;
     for (name, last) in [("heir", 11), ("newer", 12), ("recreated", 13)] {
         create(&harness, name, last).await;
     }
+    harness.api.delete(Kind::Network, &space, "of-moving").await;
+    harness.api.create(Kind::Network, &network(&space, "moving", &ours(&["vms"]))).await;
+    expect_status(&harness, (&space, "moved"), &["10.9.7.10/24"], "IPAddressConflict").await;
+    set_ips(&harness, &space, "moved", &[]).await;
+    expect_status(&harness, (&space, "moved"), &["10.9.8.14/24"], "SuccessfulAllocation").await;
     let expect_holders = async |harness: &Harness| {
         harness.bridge("that it works", |_| true).await;
-        harness.ledger("four claims", |rows| rows.reservations.len() == 4).await;
+        harness.ledger("five claims", |rows| rows.reservations.len() == 5).await;
         let held = harness.group.holdfast(&["grant", "list"]).expect(0);
-        for (name, last) in [("kept", 10), ("heir", 11), ("newer", 12), ("recreated", 13)] {
+        for (name, last) in [("kept", 10), ("heir", 11), ("newer", 12), ("recreated", 13), ("moved", 14)] {
             assert!(held.line(&format!("10.9.8.{last}")).contains(&format!("IPAMClaim {space}/{name}")), "{held:#?}");
         }
     };
@@ -127,6 +143,10 @@ async fn claims_keep_their_ips_through_a_restore_and_a_reinstall() {
     harness.forget_groups().await;
     harness.group.start_replica(0);
     expect_holders(&harness).await;
+    // Without its network, only the pool's status shows that a claim is ours.
+    let is_listed = |it: Option<&Value>| it.is_some_and(|it| it["status"].to_string().contains("10.9.8.14"));
+    harness.api.until(Kind::IpPool, "", "vms", "the moved claim", is_listed).await;
+    harness.api.delete(Kind::Network, &space, "of-moving").await;
     harness.replace_group().await;
     expect_holders(&harness).await;
 

@@ -1,13 +1,11 @@
 //! Egress IPs for Cilium's policies, with real agents and a stand-in for Cilium.
 
 use std::net::IpAddr;
-use std::time::Instant;
 
 use holdfast_e2e::harness::Kind;
 use holdfast_e2e::lab::Lab;
 use holdfast_e2e::lab::cilium::{Cilium, Verdict};
 use holdfast_e2e::lab::cut::Cut;
-use holdfast_e2e::lab::flows::Flows;
 use holdfast_e2e::lab::host::{Host, MAIN, MEMORY, NODES, SECOND, SELECTED, V4, V6, mac};
 use holdfast_e2e::lab::wait::until;
 use serde_json::{Value, json};
@@ -25,6 +23,9 @@ fn documented(number: usize) -> &'static str {
 fn policy(name: &str, pool: &str, address: Option<IpAddr>) -> Value {
     let mut policy: Value = serde_saphyr::from_str(documented(1)).expect("YAML");
     policy["metadata"] = json!({"name": name, "annotations": {POOL: pool}});
+    if pool == "six" {
+        policy["spec"]["destinationCIDRs"] = json!(["::/0"]);
+    }
     if let Some(address) = address {
         policy["metadata"]["annotations"][CHOSEN_IP] = json!(address);
     }
@@ -64,44 +65,15 @@ fn start_agents_in_cilium_mode(lab: &mut Lab) {
     lab.expect_sessions();
 }
 
-pub fn a_policy_follows_a_power_cut_as_fast_as_an_egress(lab: &mut Lab) {
-    let (cilium, address) = (Cilium::start(lab), SECOND[V4]);
-    lab.objects.create(Kind::CiliumPolicy, &policy("shop", "four", Some(address)));
-    lab.main_egress_on(1);
-    // The controller looks for a missing CRD every 30 s at the least.
-    lab.control_plane
-        .kubectl(&["wait", "--for=jsonpath={.spec.egressGateway.egressIP}", "--timeout=60s", "cegp/shop"])
-        .expect(0);
-    lab.replicas.move_to("cilium:shop", &[address], 1);
-    cilium.expect("shop", |it| it == Verdict::Snat(1, address));
-    let flows = Flows::to_partner(&[SELECTED[1]]);
-    flows.expect_answers();
-
-    let (began, cut) = (Instant::now(), Cut::off_the_lan(1));
-    lab.agent(1).kill();
-    flows.expect_answers();
-    let own = began.elapsed();
-    let took = cilium.expect("shop", |it| matches!(it, Verdict::Snat(2.., _))).1 - began;
-    println!(
-        "power cut: {took:.2?} until the policy names the next Node, {:.2} times our own {own:.2?}",
-        took.div_duration_f64(own)
-    );
-    assert!(took <= own.mul_f64(1.5), "{took:?} against {own:?}");
-    assert_safe(&cilium, "shop");
-    cut.mend();
-    lab.revive();
-    lab.expect_working_links();
-    lab.replicas.expect_realised(&MAIN, |_| true);
-}
-
 pub fn a_policy_names_only_the_node_that_hosts_its_ip(lab: &mut Lab) {
     let (cilium, address) = (Cilium::start(lab), MAIN[V4]);
+    // A new leader looks for the CRD at once.
+    lab.replicas.holdfast("leader transfer");
     start_agents_in_cilium_mode(lab);
     lab.set_sysctl(Host::Node(1), "ipv4/ip_forward", 0);
     lab.objects.confine(&["four"], Some("nowhere"));
     assert!(apply(lab, &policy("shop", "four", Some(address)).to_string()));
-    let allocated = || lab.replicas.holdfast("egress list");
-    until("the IP is allocated", allocated, |list| list.contains("cilium:shop"));
+    until("the IP is allocated", || lab.replicas.holdfast("egress list"), |list| list.contains("cilium:shop"));
     assert_eq!(cilium.history("shop"), [Verdict::NoGateway]);
     lab.objects.confine(&["four"], Some("node1"));
     assert_eq!(cilium.expect_gateway("shop", address, 0), 1);
@@ -127,6 +99,13 @@ pub fn a_policy_names_only_the_node_that_hosts_its_ip(lab: &mut Lab) {
     let fourth = cilium.expect_gateway("shop", address, third);
     expect_answers_from(lab, address, fourth);
     cut.mend();
+    lab.replicas.expect_session(third, "active");
+    let cut = Cut::off_the_lan(fourth);
+    lab.agent(fourth).kill();
+    expect_answers_from(lab, address, cilium.expect_gateway("shop", address, fourth));
+    cut.mend();
+    lab.agent(fourth).start(&["--egress-cilium"], &[]);
+    lab.expect_working_links();
     lab.objects.confine(&["four"], Some("nowhere"));
     cilium.expect("shop", |it| it == Verdict::NoGateway);
     lab.objects.confine(&["four"], None);
@@ -188,6 +167,22 @@ pub fn policies_share_an_ip_until_none_names_it(lab: &mut Lab) {
     lab.expect_event("Refused", "fd88::e;1");
     lab.replicas.holdfast(&format!("drain node{node}"));
     cilium.expect_gateway("second", address, node);
+
+    let mut mixed = policy("mixed", "six", Some(address));
+    mixed["spec"]["destinationCIDRs"] = json!(["::/0", "10.0.0.0/8"]);
+    lab.objects.create(Kind::CiliumPolicy, &mixed);
+    lab.expect_event("Refused", "10.0.0.0/8");
+    assert_eq!(cilium.history("mixed"), [Verdict::NoGateway]);
+    lab.objects.patch(Kind::CiliumPolicy, "mixed", &json!({"spec": {"destinationCIDRs": ["::/0"]}}));
+    let host = cilium.expect_gateway("mixed", address, 0);
+    // A user who takes over the selector must not lose the IP.
+    let selector = json!({"matchLabels": {"kubernetes.io/hostname": format!("node{host}")}, "matchExpressions": []});
+    let takeover = json!({"metadata": {"annotations": null}, "spec": {"egressGateway": {"nodeSelector": selector}}});
+    lab.objects.patch(Kind::CiliumPolicy, "mixed", &takeover);
+    lab.objects.create(Kind::CiliumPolicy, &policy("waiting", "missing", None));
+    lab.expect_event("Refused", "ExternalIPPool missing");
+    assert_safe(&cilium, "mixed");
+    ["mixed", "waiting"].into_iter().for_each(|name| lab.objects.delete(Kind::CiliumPolicy, name));
 
     let mut by_hand = policy("by-hand", "", None);
     (by_hand["metadata"]["annotations"], by_hand["spec"]["egressGateway"]["egressIP"]) = (json!({}), json!(address));

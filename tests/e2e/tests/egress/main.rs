@@ -135,9 +135,8 @@ fn main() -> ExitCode {
         case!(ports::a_full_block_overflows_and_no_other_pod_gets_those_ports_after_a_failover),
         case!(ports::idle_neighbours_do_not_limit_a_pods_connections),
         case!(ports::exhaustion_names_the_pod),
-        case!(cilium::a_policy_follows_a_power_cut_as_fast_as_an_egress),
-        case!(cilium::a_policy_names_only_the_node_that_hosts_its_ip),
         case!(cilium::policies_share_an_ip_until_none_names_it),
+        case!(cilium::a_policy_names_only_the_node_that_hosts_its_ip),
     ];
     lan::main(vec![Suite::new("traffic", traffic), Suite::new("failover", failover), Suite::new("networks", networks)])
 }

@@ -45,8 +45,9 @@ impl ArpCapture {
 /// Makes a launcher Pod of the VirtualMachineInstance with this UID. A migration's target is named after the migration.
 fn launch(cluster: &Cluster, name: &str, node: &str, instance: &str) {
     let mut launcher = cluster.in_networks("multus", pod(name, "", node));
+    let claim = (name != "vm-unclaimed").then_some(CLAIM);
     let networks =
-        json!([{"name": "vms", "namespace": "default", "interface": "pod1f2e3d4c5b6", "ipam-claim-reference": CLAIM}]);
+        json!([{"name": "vms", "namespace": "default", "interface": "pod1f2e3d4c5b6", "ipam-claim-reference": claim}]);
     launcher["metadata"] = json!({
         "name": name,
         "labels": {"kubevirt.io": "virt-launcher", "kubevirt.io/created-by": instance, "vm.kubevirt.io/name": "db"},
@@ -104,6 +105,14 @@ pub async fn a_vm_keeps_its_ip_through_restarts_and_migrations(replicas: &mut Po
         json!({"apiVersion": "k8s.cni.cncf.io/v1alpha1", "kind": "IPAMClaim", "metadata": metadata, "spec": spec}),
     ]);
     until("the claim has its IP", async || read_status(cluster)["ips"] == json!([format!("{ADDRESS}/24")])).await;
+
+    // A VM that is older than its claim would take its own IP along.
+    launch(cluster, "vm-unclaimed", "node1", "instance-0");
+    assert_ne!(addresses(cluster, "vm-unclaimed").await, [ADDRESS]);
+    launch(cluster, "vm-migration-refused", "node2", "instance-0");
+    replicas.says("vm-migration-refused", &["vm-unclaimed", "restart the VM"]).await;
+    cluster.kube("delete pod vm-migration-refused");
+    cluster.kube("delete pod vm-unclaimed");
 
     for (name, node, instance) in [("vm-first", "node1", "instance-1"), ("vm-second", "node2", "instance-2")] {
         cluster.kube("delete pod vm-first --ignore-not-found");
