@@ -27,11 +27,13 @@ pub type Hosts = BTreeMap<IpAddr, [u8; 6]>;
 pub fn probe(interface: &str, addresses: &[IpAddr], wait: Duration) -> io::Result<(Lan, Hosts)> {
     let lan = Lan(socket(AddressFamily::Packet, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::EthAll)?);
     let mut hosts = Hosts::new();
-    let mut links = getifaddrs()?.filter(|it| it.interface_name == interface);
-    let link = links.find_map(|it| it.address?.as_link_addr().copied()).filter(|it| it.hatype() == ARPHRD_ETHER);
-    let Some(link) = link else { return Ok((lan, hosts)) };
+    let links = Vec::from_iter(getifaddrs()?.filter_map(|it| Some((it.interface_name, *it.address?.as_link_addr()?))));
+    let link = links.iter().find(|(name, link)| name == interface && link.hatype() == ARPHRD_ETHER);
+    let Some((_, link)) = link else { return Ok((lan, hosts)) };
+    // The addresses are on the interface already, so the Pod's own kernel claims them on each interface on this LAN.
+    let is_own = |mac: [u8; 6]| links.iter().any(|(_, link)| link.addr() == Some(mac));
     // This address has no protocol, so the socket keeps its own.
-    bind(lan.0.as_raw_fd(), &link)?;
+    bind(lan.0.as_raw_fd(), link)?;
     // Long enough for any ARP packet or advertisement. Longer frames are cut off, and claim nothing.
     let mut received = [0; 1_514];
     for _ in 0..PROBES {
@@ -50,8 +52,7 @@ pub fn probe(interface: &str, addresses: &[IpAddr], wait: Duration) -> io::Resul
                 Err(Errno::EAGAIN | Errno::EINTR) => None,
                 Err(error) => return Err(error.into()),
             };
-            // The addresses are on the interface already, so the Pod's own kernel claims them too.
-            hosts.extend(claim.filter(|(address, mac)| addresses.contains(address) && Some(*mac) != link.addr()));
+            hosts.extend(claim.filter(|(address, mac)| addresses.contains(address) && !is_own(*mac)));
         }
     }
     Ok((lan, hosts))

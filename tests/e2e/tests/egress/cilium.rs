@@ -124,13 +124,12 @@ pub fn a_policy_names_only_the_node_that_hosts_its_ip(lab: &mut Lab) {
     lab.expect_sessions();
     lab.replicas.expect_realised(&[address], |node| node == host);
     cilium.expect("shop", |it| it == Verdict::Snat(host, address));
-    lab.observer.take();
 
     // These agents apply no Egress, and its status must say so.
     lab.objects.create_egress("own", &SELECTED, SECOND);
     lab.objects.expect_denied("own", &["--egress-cilium"]);
-    lab.objects.delete(Kind::Egress, "own");
-    lab.observer.take();
+    // The new ledger has no history of the earlier frames.
+    lab.heal();
 }
 
 pub fn policies_share_an_ip_until_none_names_it(lab: &mut Lab) {
