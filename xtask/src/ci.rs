@@ -1,7 +1,7 @@
 //! Runs the lints and every tier.
 //!
-//! The fault tests mostly wait, so they run beside other tiers. The simulation has its own clock, and takes at idle
-//! priority what all of them leave. The kubelet and Egress tiers each keep two cores busy.
+//! The fault tests mostly wait, so they run beside other tiers. The lints and the simulation have no time limits, and
+//! take at idle priority what all of them leave. The kubelet and Egress tiers each keep two cores busy.
 
 use std::fs::File;
 use std::panic::resume_unwind;
@@ -13,20 +13,27 @@ use anyhow::{Result, ensure};
 use xshell::{Shell, cmd};
 
 use crate::tiers::{APISERVER, EGRESS, FAULTS, KERNEL, KUBELET, SIMULATION, Tier, UPGRADE_TO_NEXT};
-use crate::{bench, lint};
+use crate::tools::{self, Tool};
+use crate::{bench, build};
 
 /// Two tests or suites at a time leave two cores enough time for leases and election timeouts.
 const THREADS: &str = "2";
+/// The simulation's seeds, and the cases for each property of the ledger. `cargo xtask simulation` tries more.
+const SAMPLE_SIZES: [(&str, &str); 2] = [("HOLDFAST_SCHEDULES", "30"), ("PROPTEST_CASES", "96")];
 
 struct Outcome {
-    tier: &'static str,
+    name: &'static str,
     is_ok: bool,
-    passed: usize,
+    /// The number of tests, if it has any.
+    passed: Option<usize>,
     took: Duration,
 }
 
 pub fn run(sh: &Shell) -> Result<()> {
-    lint::run(sh)?;
+    SAMPLE_SIZES.iter().for_each(|(name, size)| sh.set_var(name, size));
+    tools::install(sh, &[Tool::Linters])?;
+    // Otherwise the lints would do this, and hold cargo's lock on its downloads at idle priority.
+    cmd!(sh, "cargo fetch --locked").run()?;
     [APISERVER, UPGRADE_TO_NEXT, FAULTS, EGRESS, KERNEL, KUBELET, SIMULATION]
         .iter()
         .try_for_each(|tier| tier.prepare(sh))?;
@@ -38,6 +45,8 @@ pub fn run(sh: &Shell) -> Result<()> {
         let finish = |tier: ScopedJoinHandle<'_, _>| tier.join().unwrap_or_else(|panic| resume_unwind(panic));
         let run = |tier: &Tier| run_tier(sh, tier, Priority::Normal);
         let (simulation, faults) = (start(&SIMULATION, Priority::Idle), start(&FAULTS, Priority::Normal));
+        let own = sh.clone();
+        let lints = scope.spawn(move || run_lints(&own));
         [
             run(&APISERVER),
             run(&UPGRADE_TO_NEXT),
@@ -46,14 +55,16 @@ pub fn run(sh: &Shell) -> Result<()> {
             run(&EGRESS),
             run(&KERNEL),
             finish(simulation),
+            finish(lints),
         ]
     });
     let outcomes = outcomes.into_iter().collect::<Result<Vec<Outcome>>>()?;
-    for Outcome { tier, is_ok, passed, took } in &outcomes {
+    for Outcome { name, is_ok, passed, took } in &outcomes {
         let verdict = if *is_ok { "ok" } else { "FAILED" };
-        println!("{tier:<10} {verdict:<6} {passed:>4} tests passed in {:>4} s", took.as_secs());
+        let passed = passed.map(|count| format!("{count:>4} tests passed")).unwrap_or_default();
+        println!("{name:<10} {verdict:<6} {passed:<17} in {:>4} s", took.as_secs());
     }
-    ensure!(outcomes.iter().all(|outcome| outcome.is_ok), "a tier has failed");
+    ensure!(outcomes.iter().all(|outcome| outcome.is_ok), "a tier or a lint has failed");
     bench::smoke_test_fleet(sh)
 }
 
@@ -63,23 +74,35 @@ enum Priority {
     Idle,
 }
 
-/// Runs a prepared tier, prints its output in one piece, and counts its tests.
+/// Runs a prepared tier, and counts its tests.
 fn run_tier(sh: &Shell, tier: &Tier, priority: Priority) -> Result<Outcome> {
     // The first tier has run the gateway's histories.
     let args = ["--", "--test-threads", THREADS, "--skip", "released::", "--skip", "random_histories_keep_ips"];
-    let (mut command, tier) = (Command::from(tier.cargo_test(sh).args(args)), tier.name);
-    let log = sh.create_dir("target/e2e")?.join(format!("{tier}.log"));
-    println!("running the {tier} tier; its output goes to {}", log.display());
+    let (outcome, output) = run_logged(sh, tier.name, tier.cargo_test(sh).args(args).into(), priority)?;
+    let count = |line: &str| line.strip_prefix("test result: ")?.split(' ').nth(1)?.parse::<usize>().ok();
+    let passed = output.lines().filter_map(count).sum();
+    Ok(Outcome { is_ok: outcome.is_ok && passed > 0, passed: Some(passed), ..outcome })
+}
+
+fn run_lints(sh: &Shell) -> Result<Outcome> {
+    let mut command = Command::new(std::env::current_exe()?);
+    // In the usual directory, they would hold cargo's lock when a tier starts.
+    command.arg("lint").env("CARGO_TARGET_DIR", build::target_dir().join("lint"));
+    Ok(run_logged(sh, "lint", command, Priority::Idle)?.0)
+}
+
+/// Runs a command, prints its output in one piece, and returns it.
+fn run_logged(sh: &Shell, name: &'static str, mut command: Command, priority: Priority) -> Result<(Outcome, String)> {
+    let log = sh.create_dir("target/e2e")?.join(format!("{name}.log"));
+    println!("running {name}; its output goes to {}", log.display());
     let (file, began) = (File::create(&log)?, Instant::now());
     let mut process = command.stdout(file.try_clone()?).stderr(file).spawn()?;
     if let Priority::Idle = priority {
-        // The test binaries inherit this from cargo.
+        // Its children inherit this.
         cmd!(sh, "chrt --all-tasks --idle --pid 0").arg(process.id().to_string()).run()?;
     }
     let is_ok = process.wait()?.success();
     let output = String::from_utf8_lossy(&std::fs::read(log)?).into_owned();
-    println!("\n== {tier}\n{output}");
-    let count = |line: &str| line.strip_prefix("test result: ")?.split(' ').nth(1)?.parse::<usize>().ok();
-    let passed = output.lines().filter_map(count).sum();
-    Ok(Outcome { tier, is_ok: is_ok && passed > 0, passed, took: began.elapsed() })
+    println!("\n== {name}\n{output}");
+    Ok((Outcome { name, is_ok, passed: None, took: began.elapsed() }, output))
 }

@@ -2,9 +2,11 @@
 
 use std::net::Ipv4Addr;
 use std::os::fd::{AsRawFd, OwnedFd};
+use std::process::Command;
 
 use holdfast_e2e::cluster::nodes::Cluster;
 use holdfast_e2e::cluster::workloads::{is_reachable, pod};
+use holdfast_test_support::run;
 use nix::sys::socket::{self, AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, sockopt};
 use serde_json::{Value, json};
 
@@ -145,7 +147,11 @@ pub async fn a_vm_keeps_its_ip_through_restarts_and_migrations(replicas: &mut Po
     cluster.kube("wait --for=condition=Ready=Unknown --timeout=120s node/node3");
     until("the Node is fenced", async || replicas.holdfast("node fence node3").code == 0).await;
     expect_holders(replicas, &["vm-migration-2"]).await;
-    assert!(is_reachable(ADDRESS) && replicas.holdfast("explain pod vm-migration-2").expect(0).out.contains(CLAIM));
+    // No VM has announced itself, so the router still has the first source's MAC address.
+    run(Command::new("ip").args(["neighbour", "flush", "to", ADDRESS])).expect(0);
+    assert!(is_reachable(ADDRESS));
+    let explained = replicas.holdfast("explain pod vm-migration-2").expect(0).out;
+    assert!(explained.contains(CLAIM), "{explained}");
     assert_eq!(cluster.kube("get events --field-selector=reason=DuplicateAddress --output=name"), "");
     cluster.kube("delete pod vm-migration-1 --force");
     replicas.cluster.power_on(3);
