@@ -113,7 +113,7 @@ async fn main() {
             format!("{} ms, {} ms", waits[waits.len() / 2].as_millis(), waits[waits.len() - 1].as_millis()),
         );
         let asked = options.seconds * u64::from(options.changes) / 2;
-        println!("({deleted} of {asked} Pods were deleted in time, and {missing} were not made anew by the end.)");
+        println!("({deleted} of {asked} Pods were deleted in time, and {missing} were not recreated by the end.)");
         if harness.leader_sessions() != sessions {
             println!("(Another leader session began meanwhile, which counts the bridge's bytes from 0.)");
         }

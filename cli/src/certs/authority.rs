@@ -216,8 +216,8 @@ mod tests {
         let (_, why) = renewed(&authority, Some(&files), now + Duration::days(245)).expect("it is due");
         assert_eq!(why, "renewed");
         let other = CertificateSpec { hosts: vec!["b.example".to_owned()], ..wanted() };
-        let anew = authority.renew_if_needed(&other, Some(&files), now).expect("can be issued");
-        assert!(anew.is_some_and(|(_, why)| why.starts_with("reissued, because")));
+        let reissued = authority.renew_if_needed(&other, Some(&files), now).expect("can be issued");
+        assert!(reissued.is_some_and(|(_, why)| why.starts_with("reissued, because")));
     }
 
     #[test]

@@ -140,8 +140,8 @@ impl JournalSync {
             let add = Add { requested: addresses.iter().map(|it| it.address.addr()).collect(), ..add };
             let reported = self.controller.attach(&add, true).await.and_then(|recorded| {
                 let lacks = |used: &&IpAddr| recorded.addresses.iter().all(|it| it.address.addr() != **used);
-                let lacking = add.requested.iter().find(lacks);
-                lacking.map_or(Ok(()), |used| {
+                let missing = add.requested.iter().find(lacks);
+                missing.map_or(Ok(()), |used| {
                     Err(ControllerError::Refused(format!("the controller recorded the attachment without {used}")))
                 })
             });

@@ -201,9 +201,9 @@ impl Replicas {
     }
 
     /// Adds the other replicas to the new Raft cluster, and promotes them to voters.
-    async fn add_other_members(&self, founder: &str, client: &Client) -> Result<(), Failure> {
+    async fn add_other_members(&self, first_member: &str, client: &Client) -> Result<(), Failure> {
         let names = self.pod_names();
-        for other in names.iter().filter(|name| *name != founder) {
+        for other in names.iter().filter(|name| *name != first_member) {
             eprint_line(format_args!("adding {other}"));
             let promote = async || client.member_promote(v1::MemberPromoteRequest { name: other.clone() }).await;
             let joined = async || {

@@ -63,7 +63,7 @@ Examples:
   holdfast recover --kubernetes --survivor holdfast-1 --force-new-group")]
 pub struct RecoverArgs {
     #[command(flatten)]
-    founder: FirstMember,
+    first_member: FirstMember,
     /// Create the new Raft cluster. Without it, the command only describes the data and exits with 2
     #[arg(long)]
     force_new_group: bool,
@@ -103,7 +103,7 @@ pub struct RestoreArgs {
     #[arg(long, conflicts_with = "kubernetes")]
     replace: bool,
     #[command(flatten)]
-    founder: FirstMember,
+    first_member: FirstMember,
     #[command(flatten)]
     target: Target,
 }
@@ -114,26 +114,26 @@ fn parse_address(text: &str) -> Result<String, wire::Invalid> {
 
 /// Runs `recover`.
 pub async fn recover(args: RecoverArgs) -> Result<(), Failure> {
-    let RecoverArgs { founder, force_new_group, from, name, survivor, target } = args;
+    let RecoverArgs { first_member, force_new_group, from, name, survivor, target } = args;
     target.check_flags()?;
-    founder.check_storage()?;
+    first_member.check_storage()?;
     let unchanged = || {
         let how = "--force-new-group makes this replica the only member of a new Raft cluster";
         Err(Failure::Usage(format!("nothing was changed: {how}")))
     };
-    let Some(data_dir) = &founder.data_dir else {
+    let Some(data_dir) = &first_member.data_dir else {
         if !force_new_group {
             return unchanged();
         }
-        let args = vec!["recover".into(), "--force-new-group".into(), format!("--raise={}", founder.raise)];
+        let args = vec!["recover".into(), "--force-new-group".into(), format!("--raise={}", first_member.raise)];
         return target.restore(Plan { first_member: survivor, args, input: None }).await;
     };
     let remains = match from {
-        Some(file) => Remains::from_snapshot(&file, data_dir, name, founder.address.clone())?,
-        None => Remains::open(data_dir, founder.address.clone())?,
+        Some(file) => Remains::from_snapshot(&file, data_dir, name, first_member.address.clone())?,
+        None => Remains::open(data_dir, first_member.address.clone())?,
     };
     if force_new_group {
-        return founder.bootstrap_cluster(remains).await;
+        return first_member.bootstrap_cluster(remains).await;
     }
     eprint_lines(describe_recovery(&remains.summary()?));
     unchanged()
@@ -142,8 +142,8 @@ pub async fn recover(args: RecoverArgs) -> Result<(), Failure> {
 /// Runs `snapshot restore`.
 pub async fn restore(args: RestoreArgs) -> Result<(), Failure> {
     args.target.check_flags()?;
-    args.founder.check_storage()?;
-    match &args.founder.data_dir {
+    args.first_member.check_storage()?;
+    match &args.first_member.data_dir {
         None => args.target.restore(build_pod_plan(&args)?).await,
         Some(data_dir) if args.replace => {
             std::fs::create_dir_all(data_dir)?;
@@ -159,7 +159,7 @@ pub async fn restore(args: RestoreArgs) -> Result<(), Failure> {
 /// it.
 fn build_pod_plan(args: &RestoreArgs) -> Result<Plan<'_>, Failure> {
     let mut words = ["snapshot", "restore", "--replace"].map(String::from).to_vec();
-    words.push(format!("--raise={}", args.founder.raise));
+    words.push(format!("--raise={}", args.first_member.raise));
     match args.file.as_deref() {
         Some(file) if file == STDIN || file.metadata().is_ok_and(|found| !found.is_file()) => {
             return Err(Failure::Usage(format!(
@@ -180,8 +180,8 @@ fn build_pod_plan(args: &RestoreArgs) -> Result<Plan<'_>, Failure> {
 }
 
 async fn restore_into(data_dir: &Path, args: &RestoreArgs) -> Result<(), Failure> {
-    let RestoreArgs { file, archive, group, partial, name, founder, .. } = args;
-    let unpack = |file: &Path| Remains::from_snapshot(file, data_dir, name.clone(), founder.address.clone());
+    let RestoreArgs { file, archive, group, partial, name, first_member, .. } = args;
+    let unpack = |file: &Path| Remains::from_snapshot(file, data_dir, name.clone(), first_member.address.clone());
     // A container may have nowhere else to write.
     let temporary = || std::fs::create_dir_all(data_dir).and_then(|()| backup_file::create_partial(data_dir));
     let Some(archive) = archive else {
@@ -193,7 +193,7 @@ async fn restore_into(data_dir: &Path, args: &RestoreArgs) -> Result<(), Failure
         } else {
             unpack(file)?
         };
-        return founder.bootstrap_cluster(remains).await;
+        return first_member.bootstrap_cluster(remains).await;
     };
     let folder = open_archive_folder(archive, group.clone()).await?;
     let copy = temporary()?;
@@ -214,7 +214,7 @@ async fn restore_into(data_dir: &Path, args: &RestoreArgs) -> Result<(), Failure
             replayed => replayed?,
         }
     }
-    founder.bootstrap_cluster(remains).await
+    first_member.bootstrap_cluster(remains).await
 }
 
 /// Opens the archive's folder of this Raft cluster, or of its only one.
