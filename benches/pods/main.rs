@@ -119,10 +119,13 @@ async fn time_claims(cluster: &Cluster) {
     let network = object("v1", "NetworkAttachmentDefinition", "vms", json!({"config": config.to_string()}));
     cluster.apply(&[pool("vms", "10.94.0.2", "10.94.255.254", "10.94.0.1/16"), network]);
     for round in 0..ROUNDS {
-        let claims = Vec::from_iter((1..=CALLS).map(|call| format!("vm-{round}-{call}")));
-        cluster.apply(&Vec::from_iter(
-            claims.iter().map(|it| object("v1alpha1", "IPAMClaim", it, json!({"network": "vms", "interface": ""}))),
-        ));
+        let claims = (1..=CALLS).map(|call| format!("vm-{round}-{call}")).collect::<Vec<_>>();
+        cluster.apply(
+            &claims
+                .iter()
+                .map(|it| object("v1alpha1", "IPAMClaim", it, json!({"network": "vms", "interface": ""})))
+                .collect::<Vec<_>>(),
+        );
         cluster.kube("wait --for=jsonpath={.status.ips[0]} --timeout=120s ipamclaims --all");
         let mut uids = Vec::new();
         for kind in ["plain", "claim"] {
@@ -132,7 +135,7 @@ async fn time_claims(cluster: &Cluster) {
             );
             let mut launcher = pod(&name, "lan", "node1");
             launcher["metadata"]["annotations"]["k8s.v1.cni.cncf.io/networks"] =
-                Value::from_iter((1..).zip(&claims).map(select)).to_string().into();
+                (1..).zip(&claims).map(select).collect::<Value>().to_string().into();
             cluster.apply(&[launcher]);
             cluster.running(&name).await;
             uids.push(format!(

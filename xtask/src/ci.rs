@@ -30,7 +30,9 @@ struct Outcome {
 }
 
 pub fn run(sh: &Shell) -> Result<()> {
-    SAMPLE_SIZES.iter().for_each(|(name, size)| sh.set_var(name, size));
+    for (name, size) in SAMPLE_SIZES {
+        sh.set_var(name, size);
+    }
     tools::install(sh, &[Tool::Linters])?;
     // Otherwise the lints would do this, and hold cargo's lock on its downloads at idle priority.
     cmd!(sh, "cargo fetch --locked").run()?;

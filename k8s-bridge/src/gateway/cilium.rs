@@ -13,7 +13,7 @@ use holdfast_k8s_objects::{CiliumPolicy, Object};
 use holdfast_k8s_status::{Realisations, Realised};
 use holdfast_k8s_translate::{CiliumRequest, is_managed_policy, parse_cilium_request};
 use holdfast_statemachine::command::{DeleteEgress, EgressItem, PutEgress};
-use holdfast_statemachine::row::EgressRow;
+use holdfast_statemachine::row::{EgressItemRow, EgressRow};
 use holdfast_statemachine::{Ledger, Name, PoolId, PoolKind, Source, Waiting, pool_spec};
 use serde_json::{Value, json};
 
@@ -156,7 +156,7 @@ pub fn find_unused_egresses(ledger: &Ledger, policies: &[&CiliumPolicy], planned
     let named: BTreeSet<IpAddr> = policies.iter().flat_map(|policy| policy.named_addresses()).collect();
     let planned: BTreeSet<&Name> = planned.iter().map(|put| &put.name).collect();
     let unused = list_egresses(ledger, "").filter(|(name, row)| {
-        !planned.contains(name) && !row.items.iter().filter_map(|item| item.granted()).any(|it| named.contains(&it))
+        !planned.contains(name) && !row.items.iter().filter_map(EgressItemRow::granted).any(|it| named.contains(&it))
     });
     unused.map(|(name, row)| DeleteEgress { name: name.clone(), uid: row.uid.clone() }).collect()
 }
@@ -247,7 +247,7 @@ mod tests {
         let ledger = InMemory::new();
         ledger.apply(vec![pool.desired_action().expect("it is declared")]);
         let plan = |policies: &[&CiliumPolicy]| {
-            ledger.read(|it| Vec::from_iter(plan_egresses(it, policies).into_iter().map(|(_, put)| put)))
+            ledger.read(|it| plan_egresses(it, policies).into_iter().map(|(_, put)| put).collect::<Vec<_>>())
         };
         let any = json!({"holdfast.dev/external-ip-pool": "p"});
         let chooser =
@@ -256,8 +256,8 @@ mod tests {
 
         let policies = [&policy("z", &any, "10.0.0.1"), &chooser];
         let planned = plan(&policies);
-        assert_eq!(Vec::from_iter(planned.iter().map(|put| &*put.name)), ["cilium:z"]);
+        assert_eq!(planned.iter().map(|put| &*put.name).collect::<Vec<_>>(), ["cilium:z"]);
         let unused = ledger.read(|it| find_unused_egresses(it, &policies, &planned));
-        assert_eq!(Vec::from_iter(unused.iter().map(|delete| &*delete.name)), ["cilium:a"]);
+        assert_eq!(unused.iter().map(|delete| &*delete.name).collect::<Vec<_>>(), ["cilium:a"]);
     }
 }

@@ -42,7 +42,9 @@ impl<L: Ledger> Reconciler<L> {
                     let is_changed = versions.remove(key).is_none_or(|version| version != live.resource_version);
                     self.report_policy_problems(key, live, gateway.as_deref(), is_changed);
                 }
-                versions.keys().for_each(|deleted| self.feedback.forget_object(deleted));
+                for deleted in versions.keys() {
+                    self.feedback.forget_object(deleted);
+                }
                 versions = policies.iter().map(|(key, live)| (key.clone(), live.resource_version.clone())).collect();
                 self.propose_policy_egresses(&policies, gateway.is_some()).await;
             }
@@ -62,15 +64,15 @@ impl<L: Ledger> Reconciler<L> {
             let may_allocate = has_gateway && rules::supports_cilium_policies(ledger.tables().clock().rules);
             planned.retain(|put| may_allocate && !ledger.tables().egresses().contains_key(&put.name));
             (
-                Vec::from_iter(unused.into_iter().map(Action::DeleteEgress)),
-                Vec::from_iter(planned.into_iter().map(Action::PutEgress)),
+                unused.into_iter().map(Action::DeleteEgress).collect::<Vec<_>>(),
+                planned.into_iter().map(Action::PutEgress).collect::<Vec<_>>(),
             )
         });
         // A ledger whose disks are nearly full still accepts an entry that only deletes.
         for entry in deletions.chunks(ENTRY_MAX).chain(puts.chunks(ENTRY_MAX)) {
             match self.ledger.propose(entry.to_vec()).await {
                 Ok(outcomes) => {
-                    outcomes.iter().filter_map(|it| it.as_ref().err()).for_each(|it| self.feedback.report.failed(it))
+                    outcomes.iter().filter_map(|it| it.as_ref().err()).for_each(|it| self.feedback.report.failed(it));
                 }
                 Err(error) => self.feedback.report.failed(&error),
             }

@@ -27,7 +27,8 @@ pub type Hosts = BTreeMap<IpAddr, [u8; 6]>;
 pub fn probe(interface: &str, addresses: &[IpAddr], wait: Duration) -> io::Result<(Lan, Hosts)> {
     let lan = Lan(socket(AddressFamily::Packet, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::EthAll)?);
     let mut hosts = Hosts::new();
-    let links = Vec::from_iter(getifaddrs()?.filter_map(|it| Some((it.interface_name, *it.address?.as_link_addr()?))));
+    let links =
+        getifaddrs()?.filter_map(|it| Some((it.interface_name, *it.address?.as_link_addr()?))).collect::<Vec<_>>();
     let link = links.iter().find(|(name, link)| name == interface && link.hatype() == ARPHRD_ETHER);
     let Some((_, link)) = link else { return Ok((lan, hosts)) };
     // The addresses are on the interface already, so the Pod's own kernel claims them on each interface on this LAN.

@@ -325,7 +325,7 @@ fn attached_addresses_are_exclusive(rows: &Rows) -> Held {
         for address in row.addresses.iter().map(|one| one.address) {
             let all: &mut BTreeSet<_> = users.entry(address).or_default();
             all.insert(user);
-            match Vec::from_iter(all.iter())[..] {
+            match all.iter().collect::<Vec<_>>()[..] {
                 [_] => {}
                 [one, other] if one.0 != other.0 && one.1 != other.1 && (one.3 || other.3) => {}
                 _ => prop_assert!(false, "{address} is in use by {all:?}"),

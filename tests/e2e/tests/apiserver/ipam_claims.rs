@@ -144,8 +144,8 @@ async fn claims_keep_their_ips_through_a_restore_and_a_reinstall() {
     harness.group.start_replica(0);
     expect_holders(&harness).await;
     // Without its network, only the pool's status shows that a claim is ours.
-    let is_listed = |it: Option<&Value>| it.is_some_and(|it| it["status"].to_string().contains("10.9.8.14"));
-    harness.api.until(Kind::IpPool, "", "vms", "the moved claim", is_listed).await;
+    let has_moved_claim = |it: Option<&Value>| it.is_some_and(|it| it["status"].to_string().contains("10.9.8.14"));
+    harness.api.until(Kind::IpPool, "", "vms", "the moved claim", has_moved_claim).await;
     harness.api.delete(Kind::Network, &space, "of-moving").await;
     harness.replace_group().await;
     expect_holders(&harness).await;
@@ -163,8 +163,8 @@ async fn an_older_crd_that_prunes_the_conditions_causes_no_loop() {
     let fixture = Fixture::empty().await;
     fixture.install_foreign_crd(NETWORK_CRD);
     fixture.install_foreign_crd(CLAIM_CRD);
-    let path = "/spec/versions/0/schema/openAPIV3Schema/properties/status/properties/conditions";
-    let patch = json!([{"op": "remove", "path": path}]).to_string();
+    let field = "/spec/versions/0/schema/openAPIV3Schema/properties/status/properties/conditions";
+    let patch = json!([{"op": "remove", "path": field}]).to_string();
     fixture
         .control_plane()
         .kubectl(&["patch", "crd/ipamclaims.k8s.cni.cncf.io", "--type=json", "-p", &patch])

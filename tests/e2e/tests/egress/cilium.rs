@@ -52,7 +52,7 @@ fn assert_safe(cilium: &Cilium, policy: &str) {
 #[track_caller]
 fn expect_answers_from(lab: &Lab, address: IpAddr, node: u8) {
     let senders =
-        || Vec::from_iter(lab.observer.watch(10).into_iter().filter(|it| it.source == address).map(|it| it.mac));
+        || lab.observer.watch(10).into_iter().filter(|it| it.source == address).map(|it| it.mac).collect::<Vec<_>>();
     until(&format!("only node{node} answers"), senders, |all| !all.is_empty() && all.iter().all(|it| *it == mac(node)));
 }
 
@@ -135,7 +135,7 @@ pub fn a_policy_names_only_the_node_that_hosts_its_ip(lab: &mut Lab) {
 pub fn policies_share_an_ip_until_none_names_it(lab: &mut Lab) {
     let (cilium, address) = (Cilium::start(lab), MAIN[V6]);
     let expect_egresses = |lab: &Lab, names: &[&str]| {
-        let listed = || Vec::from_iter(lab.replicas.items("egress list").into_iter().map(|it| it["name"].clone()));
+        let listed = || lab.replicas.items("egress list").into_iter().map(|it| it["name"].clone()).collect::<Vec<_>>();
         until(&format!("the Egresses are {names:?}"), listed, |all| all == names);
     };
     // With the manual's admission policy, a manifest leaves out the gateway.
@@ -181,7 +181,9 @@ pub fn policies_share_an_ip_until_none_names_it(lab: &mut Lab) {
     lab.objects.create(Kind::CiliumPolicy, &policy("waiting", "missing", None));
     lab.expect_event("Refused", "ExternalIPPool missing");
     assert_safe(&cilium, "mixed");
-    ["mixed", "waiting"].into_iter().for_each(|name| lab.objects.delete(Kind::CiliumPolicy, name));
+    for name in ["mixed", "waiting"] {
+        lab.objects.delete(Kind::CiliumPolicy, name);
+    }
 
     let mut by_hand = policy("by-hand", "", None);
     (by_hand["metadata"]["annotations"], by_hand["spec"]["egressGateway"]["egressIP"]) = (json!({}), json!(address));
@@ -200,5 +202,7 @@ pub fn policies_share_an_ip_until_none_names_it(lab: &mut Lab) {
     expect_egresses(lab, &["cilium:first"]);
     lab.objects.delete(Kind::CiliumPolicy, "by-hand");
     expect_egresses(lab, &[]);
-    ["first", "second"].into_iter().for_each(|policy| assert_safe(&cilium, policy));
+    for policy in ["first", "second"] {
+        assert_safe(&cilium, policy);
+    }
 }
