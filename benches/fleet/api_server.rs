@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use holdfast_fake_api::loopback::Store;
+use holdfast_fake_api::Store;
 use serde_json::{Value, json};
 use tokio::runtime::{Builder, Runtime};
 
@@ -26,8 +26,10 @@ pub struct ApiServer {
 
 impl ApiServer {
     pub fn start(shape: Shape, key_set: Value, directory: &Path) -> Result<ApiServer> {
-        let store =
-            Store::new(shape.nodes * PODS_PER_NODE, Box::new(move |number, version| pod_at(shape, number, version)));
+        let store = Store::with_pods(
+            shape.nodes * PODS_PER_NODE,
+            Box::new(move |number, version| pod_at(shape, number, version)),
+        );
         store.put_document("/.well-known/openid-configuration", json!({"issuer": ISSUER}));
         store.put_document("/openid/v1/jwks", key_set);
         shape.objects().for_each(|(plural, object)| store.put(plural, object));

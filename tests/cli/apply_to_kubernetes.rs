@@ -1,6 +1,6 @@
 //! `holdfast apply` against a controller that watches the Kubernetes API.
 
-use holdfast_fake_api::loopback::Store;
+use holdfast_fake_api::Store;
 use holdfast_test_support::{Process, command, free_addresses, manifests, run};
 
 const POOL: &str = "
@@ -15,7 +15,7 @@ spec: {ipRanges: [{cidr: 198.18.0.0/29}], nodeSelector: {}}
 async fn apply_warns_that_kubectl_will_not_show_the_objects() {
     let addresses = free_addresses(2);
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let store = Store::new(0, Box::new(|_, _| String::new()));
+    let store = std::sync::Arc::new(Store::default());
     let mut serve = command();
     serve.env("KUBECONFIG", store.serve(&addresses[0], directory.path()).await.expect("the address is free"));
     serve.args(["serve", "--kubernetes", "--name", "a", "--listen", &addresses[1], "--disk-watermark", "0"]);

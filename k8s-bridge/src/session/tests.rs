@@ -123,20 +123,20 @@ async fn after_adoption_an_unmet_prerequisite_is_waited_for() {
     bridge.ledger.set_leader_term(Some(2));
     bridge.phase(is_unfit).await;
     define(&bridge.api, crds::NAMES[2], &json!(crds::STANDALONE));
-    bridge.phase(|phase| *phase == Phase::Listing).await;
+    bridge.phase(|phase| *phase == Phase::Working).await;
     assert!(!bridge.running.is_finished());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_session_ends_when_a_prerequisite_fails_and_restarts_when_it_is_met() {
     let bridge = Bridge::start(adopted(Mode::Standalone), api(&json!(crds::STANDALONE)));
-    bridge.phase(|phase| *phase == Phase::Listing).await;
+    bridge.phase(|phase| *phase == Phase::Working).await;
     define(&bridge.api, crds::NAMES[2], &json!("another"));
     sleep(Options::default().recheck_period).await;
     let Phase::Unfit { why, .. } = bridge.phase(is_unfit).await else { panic!("it is unfit") };
     assert!(why.contains(crds::NAMES[2]), "{why}");
     define(&bridge.api, crds::NAMES[2], &json!(crds::STANDALONE));
-    bridge.phase(|phase| *phase == Phase::Listing).await;
+    bridge.phase(|phase| *phase == Phase::Working).await;
     assert!(!bridge.running.is_finished());
 }
 

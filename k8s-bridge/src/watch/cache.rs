@@ -130,7 +130,7 @@ impl Cache {
     }
 
     /// Returns whether the state has changed.
-    pub(super) fn set_sync_state(&self, kind: Kind, now: SyncState) -> bool {
+    pub fn set_sync_state(&self, kind: Kind, now: SyncState) -> bool {
         self.write(|seen| seen.sync_states.insert(kind, now) != Some(now))
     }
 

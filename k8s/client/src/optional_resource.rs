@@ -117,13 +117,14 @@ mod tests {
         for check in [AbsenceCheck::Crd("networks"), AbsenceCheck::Discovery(resource.clone())] {
             let server = fake_api::Api::new();
             let mut networks = OptionalResource::new(Api::all_with(server.client(), &resource), None, check);
+            server.hide(&resource.plural, "404 page not found");
             assert!(matches!(networks.probe_after_backoff(None).await, Availability::Missing));
             server.hide("", "404 page not found");
             assert!(matches!(networks.probe_after_backoff(None).await, Availability::Unknown(_)));
 
             server.hide(&resource.plural, "404 page not found");
             let listed = json!({"name": resource.plural});
-            server.put("/apis/k8s.cni.cncf.io/v1", |it| *it = json!({"groupVersion": "", "resources": [listed]}));
+            server.put_document("/apis/k8s.cni.cncf.io/v1", json!({"groupVersion": "", "resources": [listed]}));
             server.put("/apis/apiextensions.k8s.io/v1/customresourcedefinitions/networks", |_| ());
             assert!(matches!(networks.probe_after_backoff(None).await, Availability::Unknown(_)));
         }

@@ -197,7 +197,7 @@ mod tests {
         let define = |resource: &str| {
             let resource = json!({"name": resource, "singularName": "", "namespaced": false, "kind": "", "verbs": []});
             let list = json!({"groupVersion": "crd.antrea.io/v1beta1", "resources": [resource]});
-            server.put("/apis/crd.antrea.io/v1beta1", |there| *there = list);
+            server.put_document("/apis/crd.antrea.io/v1beta1", list);
         };
         define("antreacontrollerinfos");
         assert_eq!(AntreaController::find(&server.client()).await.expect("there is none"), None);

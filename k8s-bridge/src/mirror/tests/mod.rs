@@ -35,7 +35,7 @@ async fn a_spec_is_written_before_the_status_and_each_is_written_once() {
     let web = fixture.api.get("egresses/web");
     assert_eq!(web["spec"]["egressIP"], "1.1.1.2");
     assert_eq!((&web["status"]["egressIP"], &web["status"]["egressNode"]), (&json!("1.1.1.2"), &json!("n")));
-    assert_eq!(web["status"]["conditions"][0]["observedGeneration"], 1);
+    assert_eq!(web["status"]["conditions"][0]["observedGeneration"], 2);
     assert_eq!(web["status"]["holdfast"]["cluster"], fixture::CLUSTER);
     // The informer shows what was written, and a list shows it again. Neither leads to a write.
     for _ in 0..2 {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use holdfast_fake_api::{Api, sign};
 use holdfast_k8s_client::{Egresses, ExternalIpPools, IpPools, Live, Nodes, Pods, StatefulSets};
+use holdfast_k8s_objects::Kind;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_translate::annotations::POOLS;
 use holdfast_statemachine::Mode;
@@ -20,7 +21,7 @@ use crate::in_memory::{InMemory, to_cached};
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::reconcile::{Readiness, Reconciler, Services};
-use crate::watch::Objects;
+use crate::watch::{Objects, SyncState};
 
 type Listed = (Key, Live);
 
@@ -38,6 +39,9 @@ async fn adopt(ledger: &InMemory, listed: &[Listed]) -> Result<(), String> {
     let objects = Arc::new(Objects::new(Api::new().client()));
     for (key, live) in listed {
         objects.cache.apply(key.clone(), Arc::new(live.clone()));
+    }
+    for kind in [Kind::IpamClaim, Kind::CiliumPolicy] {
+        objects.cache.set_sync_state(kind, SyncState::Missing);
     }
     let (ledger, report) = (TermLedger::new(ledger.clone(), 1, "c"), Arc::new(Report::default()));
     let (recorder, _events) = Recorder::new(report.clone());

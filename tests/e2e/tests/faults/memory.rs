@@ -1,6 +1,6 @@
 //! A replica's memory use while it watches many Pods.
 
-use holdfast_fake_api::loopback::Store;
+use holdfast_fake_api::Store;
 use holdfast_test_support::{Process, command, free_addresses};
 use serde_json::{Value, json};
 
@@ -23,7 +23,7 @@ async fn fifty_thousand_pods_cost_at_most_300_mib() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     // Building 400 MB of JSON values would take most of the test's time.
     let pod = pod().to_string();
-    let store = Store::new(PODS, Box::new(move |number, _| pod.replace(NUMBER, &format!("{number:05}"))));
+    let store = Store::with_pods(PODS, Box::new(move |number, _| pod.replace(NUMBER, &format!("{number:05}"))));
     let mut serve = command();
     serve.env("KUBECONFIG", store.serve(&addresses[0], directory.path()).await.expect("the address is free"));
     serve.args(["serve", "--kubernetes", "--name", "a", "--listen", &addresses[1], "--log-format", "json"]);

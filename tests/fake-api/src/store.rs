@@ -1,0 +1,282 @@
+//! An in-memory Kubernetes API: paged lists, watches, and writes with optimistic concurrency.
+//!
+//! Collections are told apart by their plural alone, and selectors are ignored.
+
+use std::collections::{BTreeMap, HashMap};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::body::{Body, Bytes};
+use axum::extract::Query;
+use axum::http::{Method, StatusCode, Uri};
+use axum::response::{IntoResponse, Response};
+use futures::{StreamExt, stream};
+use parking_lot::Mutex;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+/// Generates the JSON of the Pod with a number, at a version of the collection.
+pub type PodGenerator = Box<dyn Fn(u32, usize) -> String + Send + Sync>;
+
+/// The server's objects.
+#[derive(Default)]
+pub struct Store {
+    /// So many Pods are generated for each list, and not stored.
+    generated_pods: Option<(u32, PodGenerator)>,
+    collections: Mutex<HashMap<String, Collection>>,
+    /// Responses by path, outside the collections.
+    documents: Mutex<HashMap<String, Value>>,
+}
+
+/// The objects of one resource.
+pub struct Collection {
+    /// By `NAMESPACE/NAME`.
+    pub(crate) objects: BTreeMap<String, Value>,
+    /// The watch event of each write. An object's resourceVersion is the number of its event, plus one.
+    events: watch::Sender<Vec<Bytes>>,
+    written: Instant,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Parameters {
+    limit: Option<usize>,
+    #[serde(rename = "continue")]
+    from: Option<String>,
+    watch: bool,
+    resource_version: Option<usize>,
+    timeout_seconds: Option<u64>,
+}
+
+/// What a path names.
+pub(crate) struct Target<'a> {
+    group: &'a str,
+    namespace: &'a str,
+    pub plural: &'a str,
+    pub name: Option<&'a str>,
+    pub is_status: bool,
+}
+
+impl Target<'_> {
+    /// `None` for a path that is no collection or object.
+    pub(crate) fn parse(path: &str) -> Option<Target<'_>> {
+        let segments: Vec<&str> = path.trim_matches('/').split('/').collect();
+        let (group, rest) = match segments[..] {
+            ["api", _, ref rest @ ..] => ("", rest),
+            ["apis", group, _, ref rest @ ..] => (group, rest),
+            _ => return None,
+        };
+        let (namespace, rest) =
+            if rest.len() > 2 && rest[0] == "namespaces" { (rest[1], &rest[2..]) } else { ("", rest) };
+        Some(Target { group, namespace, plural: rest.first()?, name: rest.get(1).copied(), is_status: rest.len() > 2 })
+    }
+
+    pub(crate) fn key(&self) -> String {
+        format!("{}/{}", self.namespace, self.name.unwrap_or_default())
+    }
+}
+
+impl Store {
+    /// A store with only generated Pods.
+    pub fn with_pods(pod_count: u32, generate_pod: PodGenerator) -> Arc<Store> {
+        Arc::new(Store { generated_pods: Some((pod_count, generate_pod)), ..Store::default() })
+    }
+
+    /// Sets the response for a path that is no collection or object.
+    pub fn put_document(&self, path: &str, document: Value) {
+        self.documents.lock().insert(path.to_owned(), document);
+    }
+
+    /// Creates or replaces an object.
+    pub fn put(&self, plural: &str, object: Value) {
+        let namespace = object["metadata"]["namespace"].as_str().unwrap_or_default().to_owned();
+        self.with(plural, |it| it.put(&namespace, object));
+    }
+
+    /// When an object of a collection was last written. The counts of Pods never rest, and are ignored.
+    pub fn written(&self, plural: &str) -> Instant {
+        self.with(plural, |it| it.written)
+    }
+
+    /// Locks a collection, which is created if it is missing.
+    pub fn with<T>(&self, plural: &str, work: impl FnOnce(&mut Collection) -> T) -> T {
+        let empty =
+            || Collection { objects: BTreeMap::new(), events: watch::Sender::default(), written: Instant::now() };
+        work(self.collections.lock().entry(plural.to_owned()).or_insert_with(empty))
+    }
+
+    /// Answers a request. `admit` may change an object that is about to be updated.
+    pub(crate) fn answer(&self, method: &Method, uri: &Uri, body: Value, admit: impl FnOnce(&mut Value)) -> Response {
+        let found = |object: &Value| respond(StatusCode::OK, object.to_string());
+        let Some(target) = Target::parse(uri.path()) else {
+            return self
+                .documents
+                .lock()
+                .get(uri.path())
+                .map_or_else(|| refuse(StatusCode::NOT_FOUND, &Value::Null), found);
+        };
+        if target.name.is_none() && method == Method::GET {
+            let Query(parameters): Query<Parameters> = Query::try_from_uri(uri).expect("a valid query");
+            return if parameters.watch {
+                self.watch(target.plural, &parameters)
+            } else {
+                self.list(&target, &parameters)
+            };
+        }
+        match self.with(target.plural, |it| it.serve(method, &target, body, admit)) {
+            Ok(object) if method == Method::POST => respond(StatusCode::CREATED, object.to_string()),
+            Ok(object) => found(&object),
+            Err(code) => refuse(code, &json!({"name": target.name, "group": target.group, "kind": target.plural})),
+        }
+    }
+
+    /// One page. Its token has the offset of the next, and the version of the first, from which the watch begins.
+    fn list(&self, &Target { plural, namespace, .. }: &Target, parameters: &Parameters) -> Response {
+        let token = parameters.from.as_ref().and_then(|token| token.split_once('-'));
+        let token = token.and_then(|(from, version)| from.parse::<usize>().ok().zip(version.parse::<usize>().ok()));
+        let (from, version) = token.unwrap_or_else(|| (0, self.with(plural, |it| it.version())));
+        let limit = parameters.limit.unwrap_or(usize::MAX);
+        let items: Vec<String> = match &self.generated_pods {
+            Some((count, generate)) if plural == "pods" => {
+                (0..*count).skip(from).take(limit).map(|it| generate(it, version)).collect()
+            }
+            _ => self.with(plural, |it| {
+                let prefix = if namespace.is_empty() { String::new() } else { format!("{namespace}/") };
+                let all = it.objects.iter().filter(|(key, _)| key.starts_with(&prefix));
+                all.skip(from).take(limit).map(|(_, object)| object.to_string()).collect()
+            }),
+        };
+        let next = if items.len() == limit { format!("{}-{version}", from + limit) } else { String::new() };
+        let metadata = json!({"resourceVersion": version.to_string(), "continue": next});
+        respond(
+            StatusCode::OK,
+            format!(r#"{{"apiVersion":"v1","kind":"List","metadata":{metadata},"items":[{}]}}"#, items.join(",")),
+        )
+    }
+
+    fn watch(&self, plural: &str, parameters: &Parameters) -> Response {
+        let (events, newest) = self.with(plural, |it| (it.events.subscribe(), it.version()));
+        let sent = parameters.resource_version.unwrap_or(newest).saturating_sub(1);
+        let lines = stream::unfold((events, sent), |(mut events, sent)| async move {
+            let line = events.wait_for(|all| all.len() > sent).await.ok().map(|all| all[sent].clone())?;
+            Some((Ok::<_, Infallible>(line), (events, sent + 1)))
+        });
+        let timeout = Duration::from_secs(parameters.timeout_seconds.unwrap_or(1_800));
+        Body::from_stream(lines.take_until(sleep(timeout))).into_response()
+    }
+}
+
+impl Collection {
+    /// The newest resourceVersion.
+    pub fn version(&self) -> usize {
+        self.events.borrow().len() + 1
+    }
+
+    /// Sends an event to all watches, and stores nothing.
+    pub fn send_event(&self, kind: &str, object: &str) {
+        let event = format!("{{\"type\":\"{kind}\",\"object\":{object}}}\n");
+        self.events.send_modify(|events| events.push(event.into()));
+    }
+
+    /// Stores an object with the metadata that the API server maintains, and returns it.
+    fn put(&mut self, namespace: &str, mut object: Value) -> Value {
+        let key = format!("{namespace}/{}", object["metadata"]["name"].as_str().unwrap_or_default());
+        let before = self.objects.get(&key).unwrap_or(&Value::Null);
+        let generation =
+            before["metadata"]["generation"].as_u64().unwrap_or(0) + u64::from(before["spec"] != object["spec"]);
+        let uid = format!("0b7ec700-0000-4000-8000-{:012}", self.version() + 1);
+        let metadata = &mut object["metadata"];
+        for (field, first) in [("uid", uid), ("creationTimestamp", jiff::Timestamp::now().to_string())] {
+            if metadata[field].is_null() {
+                metadata[field] = before["metadata"].get(field).cloned().unwrap_or_else(|| first.into());
+            }
+        }
+        metadata["generation"] = generation.max(1).into();
+        self.put_new_version(key, object)
+    }
+
+    /// Stores an object with no other change than a new resourceVersion, and returns it.
+    pub(crate) fn put_new_version(&mut self, key: String, mut object: Value) -> Value {
+        object["metadata"]["resourceVersion"] = (self.version() + 1).to_string().into();
+        self.send_event(if self.objects.contains_key(&key) { "MODIFIED" } else { "ADDED" }, &object.to_string());
+        let essence =
+            |it: &Value| [&it["spec"], &it["status"]["conditions"], &it["status"]["egressNode"]].map(Value::clone);
+        if self.objects.insert(key, object.clone()).is_none_or(|before| essence(&before) != essence(&object)) {
+            self.written = Instant::now();
+        }
+        object
+    }
+
+    /// Answers a request for one object, or for its status.
+    fn serve(
+        &mut self,
+        method: &Method,
+        target: &Target,
+        body: Value,
+        admit: impl FnOnce(&mut Value),
+    ) -> Result<Value, StatusCode> {
+        let name = target.name.or(body["metadata"]["name"].as_str());
+        let key = Target { name, ..*target }.key();
+        let required =
+            if method == Method::DELETE { &body["preconditions"] } else { &body["metadata"] }.get("resourceVersion");
+        let Some(mut object) = self.objects.get(&key).cloned() else {
+            return match method.as_str() {
+                "POST" => Ok(self.put(target.namespace, body)),
+                "PUT" if target.plural == "leases" && required.is_some() => Err(StatusCode::CONFLICT),
+                "PUT" if target.plural == "leases" => Ok(self.put(target.namespace, body)),
+                _ => Err(StatusCode::NOT_FOUND),
+            };
+        };
+        let is_unconditional = required.is_none() && ![Method::POST, Method::PUT].contains(method);
+        if !is_unconditional && required != Some(&object["metadata"]["resourceVersion"]) {
+            return Err(StatusCode::CONFLICT);
+        }
+        match method.as_str() {
+            "GET" => return Ok(object),
+            "DELETE" => {
+                self.send_event("DELETED", &object.to_string());
+                self.objects.remove(&key);
+                return Ok(object);
+            }
+            "PUT" if target.is_status => object["status"] = body["status"].clone(),
+            "PUT" => object = body,
+            "PATCH" => merge(&mut object, body),
+            _ => return Err(StatusCode::METHOD_NOT_ALLOWED),
+        }
+        admit(&mut object);
+        Ok(self.put(target.namespace, object))
+    }
+}
+
+/// Applies a JSON merge patch (RFC 7386).
+fn merge(target: &mut Value, patch: Value) {
+    match (target, patch) {
+        (Value::Object(fields), Value::Object(patch)) => {
+            for (name, value) in patch {
+                if value.is_null() {
+                    fields.remove(&name);
+                } else {
+                    merge(fields.entry(name).or_insert(Value::Null), value);
+                }
+            }
+        }
+        (target, patch) => *target = patch,
+    }
+}
+
+/// A failure, as kube-apiserver words it.
+pub(crate) fn refuse(code: StatusCode, details: &Value) -> Response {
+    let reason = code.canonical_reason().unwrap_or_default().replace(' ', "");
+    let status = json!({
+        "apiVersion": "v1", "kind": "Status", "status": "Failure", "code": code.as_u16(), "reason": reason,
+        "message": "a test wants this", "details": details,
+    });
+    respond(code, status.to_string())
+}
+
+pub(crate) fn respond(code: StatusCode, json: String) -> Response {
+    (code, [("content-type", "application/json")], json).into_response()
+}
