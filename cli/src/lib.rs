@@ -4,7 +4,6 @@
 //! |---|---|
 //! | `commands` | the subcommands that call a running controller, `apply` of manifest files among them |
 //! | `dev` | three replicas in one process |
-//! | `certs` | the CA and the certificates |
 //! | `agent` | the flags of the node agent |
 //! | `command_line` | rules for all flags and variables, and tips for usage errors |
 //! | `help` | the top-level help, with subcommands grouped by task |
@@ -12,7 +11,6 @@
 //! | `failure` | errors and exit codes |
 
 mod agent;
-mod certs;
 mod command_line;
 mod commands;
 mod dev;
@@ -58,7 +56,7 @@ enum Verb {
     /// Run this daily. It renews certificates that have less than a third of their lifetime left, and leaves valid ones
     /// alone. Replicas reload their certificates without a restart. The first run also generates a value for
     /// --cluster-token.
-    Certs(Box<certs::CertsArgs>),
+    Certs(Box<commands::certs::CertsArgs>),
     #[command(flatten)]
     Ask(Box<commands::Verb>),
     /// Print a shell completion script
@@ -91,7 +89,7 @@ async fn run(verb: Option<Verb>) -> Result<(), Failure> {
         Some(Verb::Serve(flags)) => Ok(serve::run(*flags).await?),
         Some(Verb::Agent(args)) => agent::run(*args).await,
         Some(Verb::Dev(args)) => dev::run(args).await,
-        Some(Verb::Certs(args)) => certs::run(*args).await,
+        Some(Verb::Certs(args)) => commands::certs::run(*args).await,
         Some(Verb::Version) => commands::print_lines(Holdfast::command().render_version().trim_end()),
         Some(Verb::Ask(verb)) => Box::pin(verb.run()).await,
         Some(Verb::Completion { shell }) => {

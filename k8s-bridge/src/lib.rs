@@ -24,13 +24,13 @@ pub mod gateway;
 mod in_memory;
 pub mod ledger;
 mod mirror;
+pub mod pods;
 mod reconcile;
 mod requests;
 pub mod session;
 mod watch;
 
 pub use diagnostics::{metrics, report, trace};
-pub use watch::pods;
 
 // Released paths of what is in the crates of `k8s/`.
 pub use holdfast_k8s_client::cause;

@@ -18,8 +18,8 @@ use crate::health::Health;
 use crate::ipam::add::AddServer;
 use crate::ipam::host::{DirectoryLock, read_product_uuid};
 use crate::ipam::install::{Installation, Task};
-use crate::ipam::journal::Journal;
 use crate::ipam::sync::JournalSync;
+use crate::journal::Journal;
 
 /// The agent's configuration.
 #[derive(Debug)]

@@ -22,6 +22,8 @@ pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The most attachments in one Detach call.
 pub const DETACH_MAX: usize = 64;
+/// How often the ledger's list is requested, even if its length matches the journal.
+pub const LIST_INTERVAL: Duration = Duration::from_mins(1);
 /// Longer than any heartbeat interval. In a large cluster, pings would cost the leader as much as heartbeats.
 const PING_AFTER: Duration = Duration::from_secs(11);
 

@@ -21,7 +21,7 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 
 use crate::egress;
-use crate::ipam::journal::Journal;
+use crate::journal::Journal;
 
 /// The agent's readiness and metrics.
 pub struct Health {

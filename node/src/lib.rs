@@ -10,7 +10,8 @@
 //! | `netlink` | programs links, routes, nftables and conntrack |
 //! | `bgp` | announces egress IPs to routers |
 //! | `egress` | hosts egress IPs, and steers and SNATs their traffic |
-//! | `ipam` | serves ADD and DEL, and keeps the journal |
+//! | `ipam` | serves ADD and DEL |
+//! | `journal` | stores the Node's attachments, and decides which ADDs succeed without the controller |
 //! | `health` | serves metrics and readiness |
 //! | `agent` | runs all of it |
 
@@ -21,6 +22,7 @@ mod egress;
 mod files;
 mod health;
 mod ipam;
+mod journal;
 mod netlink;
 
 pub use agent::{Options, cleanup, run};

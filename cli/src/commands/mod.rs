@@ -5,6 +5,7 @@ mod address_syntax;
 mod apply;
 mod arguments;
 mod backup_file;
+pub mod certs;
 mod cluster;
 mod crds;
 mod diagrams;

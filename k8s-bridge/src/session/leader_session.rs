@@ -29,8 +29,8 @@ use crate::gateway::{BgpController, GatewayStatus, Source, Tracker};
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::mirror::{Context, Feed, Reservations, Standalone};
+use crate::pods::PodView;
 use crate::reconcile::{Readiness, Reconciler, Services};
-use crate::watch::pods::PodView;
 use crate::watch::{Informer, Objects, WatchEvent, WorkQueues};
 
 /// The state that the bridge's tasks share during one term. Each task gets only the parts that it uses.

@@ -17,7 +17,7 @@ use super::term_client::term_client;
 use crate::diagnostics::report::Report;
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
-use crate::watch::pods::PodView;
+use crate::pods::PodView;
 
 /// The delay before another session in the same term.
 const RESTART_DELAY: Duration = Duration::from_secs(1);

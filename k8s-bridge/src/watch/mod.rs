@@ -13,7 +13,6 @@
 //! | `objects` | cached and live reads |
 //! | `relist_backoff` | backoff between relists |
 //! | `watch_event` | informer events for the Egress gateway |
-//! | `pods` | looks up the Pod of a CNI ADD |
 //! | `informer` | lists and watches one kind |
 //! | `networks` | queues the objects that depend on a Multus network |
 //! | `optional` | watches the kinds that a cluster may not have |
@@ -25,7 +24,6 @@ mod lane_queues;
 mod networks;
 mod objects;
 mod optional;
-pub mod pods;
 mod queue;
 mod relist_backoff;
 mod watch_event;

@@ -12,9 +12,9 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use super::journal::{Journal, PendingAdd};
 use crate::controller::{Attached, Controller, ControllerError, RESPONSE_TIMEOUT};
 use crate::health::Health;
+use crate::journal::{Journal, PendingAdd};
 
 /// The delay before a request to the controller is retried.
 const RETRY_DELAY: Duration = Duration::from_millis(200);

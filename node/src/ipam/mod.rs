@@ -3,7 +3,6 @@
 //! | file | does |
 //! |---|---|
 //! | `host` | identifies the machine and its boot |
-//! | `journal` | stores the Node's attachments, and decides which ADDs succeed without the controller |
 //! | `conflist` | parses a network configuration |
 //! | `plugins` | asks the Node's plugins for their VERSION |
 //! | `install` | installs and removes the plugins and network configurations |
@@ -16,6 +15,5 @@ mod conflist;
 pub(crate) mod host;
 mod inspection;
 pub(crate) mod install;
-pub(crate) mod journal;
 mod plugins;
 pub(crate) mod sync;

@@ -14,13 +14,10 @@ use tracing::{error, info, warn};
 
 use super::inspection::{Inspection, Inspector};
 use super::install::{CONFLIST_SUFFIX, Installation, PLUGINS, Task};
-use super::journal::Journal;
-use crate::controller::{Controller, ControllerError, DETACH_MAX};
+use crate::controller::{Controller, ControllerError, DETACH_MAX, LIST_INTERVAL};
 use crate::files;
 use crate::health::Health;
-
-/// How often the ledger's list is requested, even if its length matches the journal.
-pub const LIST_INTERVAL: Duration = Duration::from_mins(1);
+use crate::journal::Journal;
 
 /// The reason why the agent is not ready.
 #[derive(Debug, thiserror::Error)]

@@ -16,7 +16,7 @@ use kube::{Api, Client};
 
 use super::super::names::Namespaced;
 use super::errors::{ROLES, api_error, is_forbidden, role_binding_remedy};
-use crate::certs::bundle::{AUTHORITIES, CA_CONFIG_MAP, CERTIFICATE, KEY, SECRET_PREFIX};
+use crate::commands::certs::bundle::{AUTHORITIES, CA_CONFIG_MAP, CERTIFICATE, KEY, SECRET_PREFIX};
 use crate::failure::Failure;
 
 /// The requested token lifetime. A watch presents the token again when it reconnects.

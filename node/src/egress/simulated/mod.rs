@@ -36,8 +36,7 @@ use super::runtime::Runtime;
 use super::session::Session;
 use super::streams::open_streams;
 use super::witness::Witness;
-use crate::controller::{Controller, Replicas};
-use crate::ipam::sync::LIST_INTERVAL;
+use crate::controller::{Controller, LIST_INTERVAL, Replicas};
 
 /// The environment of a simulated agent.
 pub struct Machine {

@@ -22,7 +22,8 @@ use clap::builder::NonEmptyStringValueParser;
 use holdfast_server::kubeconfig::Kubeconfig;
 use time::OffsetDateTime;
 
-use crate::commands;
+use super::names::parse_object_name;
+use super::output::print_lines;
 use crate::failure::Failure;
 use authority::Authority;
 use bundle::{AUTHORITY, CLUSTER_TOKEN, CertificateSpec, Files};
@@ -39,7 +40,7 @@ pub struct CertsArgs {
     #[arg(long, value_name = "DIR", required_unless_present = "secrets", conflicts_with = "secrets")]
     dir: Option<PathBuf>,
     /// Store the certificates as Secrets named holdfast-NAME in this namespace
-    #[arg(long, value_name = "NAMESPACE", value_parser = commands::parse_object_name)]
+    #[arg(long, value_name = "NAMESPACE", value_parser = parse_object_name)]
     secrets: Option<String>,
     #[command(flatten)]
     kubeconfig: Kubeconfig,
@@ -99,7 +100,7 @@ pub async fn run(args: CertsArgs) -> Result<(), Failure> {
     if messages.is_empty() {
         messages.push("all certificates are up to date".to_owned());
     }
-    commands::print_lines(messages.join("\n"))
+    print_lines(messages.join("\n"))
 }
 
 /// Generates the cluster token if there is none. Replicas compare it for the Raft cluster's lifetime, so it is never

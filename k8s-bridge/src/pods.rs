@@ -15,7 +15,7 @@ use holdfast_k8s_objects::{Kind, Object};
 use holdfast_k8s_translate::{self as translate, PodRequest};
 
 use crate::watch::Objects;
-use crate::watch::cache::SyncState;
+use crate::watch::SyncState;
 
 pub use holdfast_k8s_objects::static_pod::runtime_uid;
 
