@@ -14,6 +14,7 @@
 //! | `reconcile` | objects → ledger |
 //! | `mirror` | ledger → objects |
 //! | `antrea` | coexistence with Antrea's IPAM |
+//! | [`pods`] | looks up the Pod of a CNI ADD |
 //! | [`session`] | the bridge's lifecycle across Raft terms |
 
 mod antrea;

@@ -92,9 +92,9 @@ pub enum Verb {
     ///
     /// Use this with a controller that does not watch the Kubernetes API: kubectl does not show these objects.
     ///
-    /// The supported kinds are Namespace, Node, Pod, StatefulSet (apps/v1), NetworkAttachmentDefinition, and IPPool,
-    /// ExternalIPPool and Egress (crd.antrea.io/v1beta1). Other kinds are skipped with a note. A file may have several
-    /// documents and List objects. Objects are applied kind by kind, whatever the order of the files.
+    /// The supported kinds are Namespace, Node, Pod, StatefulSet (apps/v1), NetworkAttachmentDefinition, IPAMClaim, and
+    /// IPPool, ExternalIPPool and Egress (crd.antrea.io/v1beta1). Other kinds are skipped with a note. A file may have
+    /// several documents and List objects. Objects are applied kind by kind, whatever the order of the files.
     ///
     /// Encodings, numbers and booleans are read as kubectl reads them, and a v1alpha2 IPPool is converted. The files of
     /// kustomize and Helm themselves are skipped: pipe the output of those tools into `apply -f -`.

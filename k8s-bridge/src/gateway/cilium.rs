@@ -14,7 +14,7 @@ use holdfast_k8s_status::{Realisations, Realised};
 use holdfast_k8s_translate::{CiliumRequest, is_managed_policy, parse_cilium_request};
 use holdfast_statemachine::command::{DeleteEgress, EgressItem, PutEgress};
 use holdfast_statemachine::row::{EgressItemRow, EgressRow};
-use holdfast_statemachine::{Ledger, Name, PoolId, PoolKind, Source, Waiting, pool_spec};
+use holdfast_statemachine::{Ledger, Name, PoolId, PoolKind, Source, Waiting, pool_spec, rules};
 use serde_json::{Value, json};
 
 /// Cilium selects Nodes only by labels.
@@ -112,7 +112,7 @@ fn find_egress<'a>(
             }
         }
     });
-    // One may wait for the IP that the ledger chose for another.
+    // Two Egresses can match, if one requests the IP that the other was allocated. Prefer the holder.
     matching.min_by_key(|(_, row)| row.items[0].granted().is_none())
 }
 
@@ -175,6 +175,9 @@ pub fn compute_gateway_update(
     if let Some((egress, _)) = find_egress(ledger, policy, &request) {
         let Some(states) = realised(egress) else { return (None, None) };
         hosted = find_host(ledger, policy, egress, &states);
+    } else if !rules::supports_cilium_policies(ledger.tables().clock().rules) {
+        // It would drop traffic until the cluster version rises.
+        return (None, None);
     }
     let now = &policy.spec.egress_gateway;
     // Cilium does not notice an address that appears later, so a policy gets a new IP only with its Node.
@@ -219,7 +222,7 @@ fn withdraw_gateway(live: &Live, policy: &CiliumPolicy) -> Option<Value> {
         (is_ours("egressIP") || now.node_selector != select_no_node())
             .then(|| json!({"nodeSelector": select_no_node()}))
     } else {
-        // Cilium ignores a policy that has both.
+        // Cilium ignores a policy that has both `egressIP` and `interface`.
         (is_ours("egressIP") && !now.interface.is_empty()).then(|| json!({}))
     }
 }

@@ -1,12 +1,11 @@
 //! Writes the gateway of a Cilium policy.
 
-use holdfast_statemachine::rules;
 use tokio::time::Instant;
 
 use super::pass::{Next, Part, Pass};
 use super::requests::{Failure, apply_gateway};
 use crate::gateway::GatewayStatus;
-use crate::gateway::cilium::{compute_gateway_update, has_policy_egresses};
+use crate::gateway::cilium::compute_gateway_update;
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 
@@ -21,12 +20,8 @@ pub async fn write_gateway<L: Ledger, M: Default>(
 ) -> Next {
     for _ in 0..ATTEMPTS {
         let Some(live) = pass.newest_version() else { return Next::Gone };
-        let update = ledger.read(|ledger| {
-            // Adoption makes Egresses at any cluster version.
-            let is_supported =
-                rules::supports_cilium_policies(ledger.tables().clock().rules) || has_policy_egresses(ledger);
-            is_supported.then(|| compute_gateway_update(ledger, &live, |egress| gateway.realised(egress)).0)?
-        });
+        let (update, _) =
+            ledger.read(|ledger| compute_gateway_update(ledger, &live, |egress| gateway.realised(egress)));
         let Some(update) = update else {
             pass.state.spec_refusal = None;
             return Next::UpToDate;

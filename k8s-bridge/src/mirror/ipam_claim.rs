@@ -19,9 +19,8 @@ pub async fn write_claim_status<L: Ledger>(ledger: &TermLedger<L>, pass: &mut Pa
     let Ok(object) = &live.object else { return Next::UpToDate };
     let namespace = objects.cache.namespace(&key.namespace);
     let translated = translate::translate_among(Accepted::default(), object, namespace.as_ref(), &*objects);
-    let is_recorded = key.object().and_then(|id| ledger.recorded_uid(&id)).is_some_and(|uid| uid == live.uid);
-    if !is_recorded && translated.is_ok_and(|it| it.action.is_none()) {
-        // Its network is another IPAM's.
+    if translated.is_ok_and(|it| it.action.is_none()) {
+        // Its network is missing, or another IPAM's.
         return Next::UpToDate;
     }
     // Releases of the CRD before v0.5 prune all but `ips`, so the live status may never become the one that was sent.

@@ -2,7 +2,6 @@
 
 use holdfast_k8s_client::Live;
 use holdfast_k8s_objects::key::Key;
-use holdfast_k8s_objects::network::Selection;
 use holdfast_k8s_objects::{Kind, Object};
 use holdfast_k8s_translate::{self as translate, annotations};
 use holdfast_statemachine::adopt::{Adopt, AdoptItem, AdoptedBy};
@@ -24,13 +23,8 @@ impl<L: Ledger> Reconciler<L> {
     /// The action that grants a Pod the free addresses that it reports.
     pub(super) fn build_import_action(&self, live: &Live) -> Option<Action> {
         let Ok(Object::Pod(pod)) = &live.object else { return None };
-        let selected = Selection::all(&pod.metadata.annotations, &pod.metadata.namespace()).unwrap_or_default();
         let mut items = Vec::new();
         for shown in pod.reported_addresses().into_iter().take(PER_POD_MAX).filter(|_| !translate::pod_is_gone(pod)) {
-            // An IPAMClaim takes its IPs from its own status, and would have to wait for a Pod that held them.
-            if selected.iter().any(|it| !it.claim.is_empty() && shown.interface.as_ref() == Some(&it.interface)) {
-                continue;
-            }
             let pool = self.ledger.read(|ledger| {
                 let tables = ledger.tables();
                 let is_standalone = tables.adoption().is_some_and(|row| row.mode == Mode::Standalone);

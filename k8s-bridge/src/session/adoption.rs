@@ -121,7 +121,7 @@ impl<L: Ledger> Adoption<L> {
         timeout(VERSION_WAIT, settled).await.ok();
     }
 
-    /// Their objects may have addresses too. They are watched in mode `standalone`, networks from cluster version 2 on.
+    /// Waits for the lists of IPAMClaims, Cilium policies and, from cluster version 2, networks, in mode `standalone`.
     async fn wait_for_optional_kinds(&self) {
         let has_networks = self.ledger.read(|it| rules::reserves_by_network(it.tables().clock().rules));
         for kind in [Kind::IpamClaim, Kind::CiliumPolicy].into_iter().chain(has_networks.then_some(Kind::Network)) {

@@ -70,7 +70,7 @@ impl<L: Ledger> Claims<'_, L> {
                     Ok((address, AdoptedBy::Owner(Owner::Named { name, .. })))
                         if let Some(id) = parse_claim_owner(&name) =>
                     {
-                        reserved.extend(self.adopt_listed_claim(&pool, address, id));
+                        reserved.extend(self.build_ipam_claim_item(&pool, address, id));
                     }
                     Ok((_, by)) if self.mode == Mode::Antrea && !self.is_active_ordinal(&key.name, &by) => {}
                     Err(_) if self.mode == Mode::Antrea => {}

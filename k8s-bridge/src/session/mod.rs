@@ -6,7 +6,7 @@
 //! | `group_lease` | the Lease that excludes other Holdfast installations |
 //! | `prerequisites` | checks the mode's prerequisites |
 //! | `await_prerequisites` | waits for them, or fails if adoption has never run |
-//! | `claims`, `optional_claims` | collect existing allocations from Kubernetes objects |
+//! | `claims`, `optional_kinds` | collect existing allocations from Kubernetes objects |
 //! | `restored` | compares them with a restored ledger |
 //! | `waiting_pools` | finds what blocks the claimed ranges of a restored ledger |
 //! | `adoption` | imports the claims, on the first start and after a restore |
@@ -25,7 +25,7 @@ mod ended;
 pub mod group_lease;
 mod lane_session;
 mod leader_session;
-mod optional_claims;
+mod optional_kinds;
 mod options;
 mod prerequisites;
 mod restored;

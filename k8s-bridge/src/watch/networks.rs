@@ -42,6 +42,7 @@ impl Informer {
     pub(super) fn queue_network_users(&self, text: &str) {
         let cache = &self.objects.cache;
         self.queues.reconcile.add_all(cache.keys(Kind::IpamClaim));
+        self.queues.mirror.add_all(cache.keys(Kind::IpamClaim));
         let sets = cache.list(Kind::StatefulSet).into_iter();
         let sets = sets.filter(|(_, set)| mentions_network(set, text));
         self.queues

@@ -28,7 +28,7 @@ impl Launcher {
         })
     }
 
-    /// Whether KubeVirt made this Pod for a VM that already ran. It never restarts a Pod, so its sandbox is a target's.
+    /// Whether KubeVirt created this Pod as a migration's target. It never restarts a Pod, so that holds at each ADD.
     pub fn is_migration_target(&self) -> bool {
         self.migration.is_some()
     }

@@ -150,7 +150,7 @@ pub struct Record {
     /// `CNI_NETNS`, if the agent could not see that namespace. The plugin may see it during a GC.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unseen_netns: Option<String>,
-    /// Whether the source of a VM's live migration had the addresses at the time of the ADD.
+    /// Whether the Pod is the target of a VM's live migration.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_migration_target: bool,
 }

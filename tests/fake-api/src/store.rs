@@ -1,6 +1,6 @@
 //! An in-memory Kubernetes API: paged lists, watches, and writes with optimistic concurrency.
 //!
-//! Collections are told apart by their plural alone, and selectors are ignored.
+//! Only its plural identifies a collection, and selectors are ignored.
 
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;

@@ -40,7 +40,7 @@ impl<L: Ledger> Claims<'_, L> {
 
     /// An IPAMClaim's entry in a pool's status, unless the claim is gone or shows other IPs. It protects the IP of a claim
     /// whose network is missing, or that waits for its other family.
-    pub(super) fn adopt_listed_claim(&self, pool: &PoolId, address: IpAddr, id: StatefulSetId) -> Option<AdoptItem> {
+    pub(super) fn build_ipam_claim_item(&self, pool: &PoolId, address: IpAddr, id: StatefulSetId) -> Option<AdoptItem> {
         let uid = match self.cache.get(&Key::stateful_set(&id)) {
             Some(live) => {
                 let listed = list_claim_addresses(&live);
