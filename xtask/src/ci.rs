@@ -87,7 +87,8 @@ fn run_tier(sh: &Shell, tier: &Tier, priority: Priority) -> Result<Outcome> {
 }
 
 fn run_lints(sh: &Shell) -> Result<Outcome> {
-    let mut command = Command::new(std::env::current_exe()?);
+    // Not `current_exe`, because the builds above may have replaced that file.
+    let mut command = Command::new(build::profile_dir("debug").join("xtask"));
     // In the usual directory, they would hold cargo's lock when a tier starts.
     command.arg("lint").env("CARGO_TARGET_DIR", build::target_dir().join("lint"));
     Ok(run_logged(sh, "lint", command, Priority::Idle)?.0)

@@ -22,8 +22,9 @@ const AWAY: Duration = Duration::from_secs(30);
 
 /// How many lists of the kinds that are followed the bridge has asked for.
 fn listed(harness: &Harness) -> usize {
-    // The bridge keeps looking for NetworkAttachmentDefinitions, whose CRD is absent.
-    let is_other = |resource: &Value| resource == "reservations" || resource == "network-attachment-definitions";
+    // The bridge keeps looking for the optional kinds, whose CRDs are absent.
+    let others = ["reservations", "network-attachment-definitions", "ipamclaims", "ciliumegressgatewaypolicies"];
+    let is_other = |resource: &Value| others.iter().any(|other| resource == other);
     let is_list = |event: &&Value| event["verb"] == "list" && !is_other(&event["objectRef"]["resource"]);
     harness.asked().iter().filter(is_list).count()
 }
