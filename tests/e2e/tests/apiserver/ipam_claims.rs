@@ -50,6 +50,8 @@ async fn a_claim_gets_and_keeps_its_ips_by_the_rules_of_the_pool() {
         harness.api.create(Kind::IpamClaim, &claim(&space, name, network)).await;
         set_ips(&harness, &space, name, &[ips]).await;
     }
+    // The bridge must see the claims' IPs before their networks, which come by another watch.
+    harness.seen().await;
     harness.api.create(Kind::Network, &network(&space, "other", &json!({"type": "whereabouts"}))).await;
     harness.api.create(Kind::Network, &network(&space, "lan", &ours(&["four"]))).await;
     harness.api.create(Kind::Network, &network(&space, "dual", &ours(&["four", "six"]))).await;
@@ -64,6 +66,9 @@ async fn a_claim_gets_and_keeps_its_ips_by_the_rules_of_the_pool() {
     // A claim of another Namespace asks for an IP that is held.
     harness.api.create(Kind::IpamClaim, &claim(&tenant, "rival", "late")).await;
     set_ips(&harness, &tenant, "rival", &["10.9.8.15/24"]).await;
+    harness.api.create(Kind::Network, &network(&space, "late", &ours(&["missing"]))).await;
+    expect_status(&harness, (&tenant, "rival"), &["10.9.8.15/24"], "InternalError").await;
+    harness.api.delete(Kind::Network, &space, "of-late").await;
     harness.api.create(Kind::Network, &network(&space, "late", &ours(&["four"]))).await;
     let message = expect_status(&harness, (&tenant, "rival"), &["10.9.8.15/24"], "IPAddressConflict").await;
     assert!(message.contains(&format!("IPAMClaim {space}/moved")), "{message}");
