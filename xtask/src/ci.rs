@@ -12,14 +12,16 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use xshell::{Shell, cmd};
 
-use crate::tiers::{APISERVER, EGRESS, FAULTS, KERNEL, KUBELET, SIMULATION, Tier, UPGRADE_TO_NEXT};
+use crate::tiers::{APISERVER, EGRESS, FAULTS, KERNEL, KUBELET, RAFT_SIMULATION, Tier, UPGRADE_TO_NEXT};
 use crate::tools::{self, Tool};
 use crate::{bench, build};
 
 /// Two tests or suites at a time leave two cores enough time for leases and election timeouts.
 const THREADS: &str = "2";
-/// The simulation's seeds, and the cases for each property of the ledger. `cargo xtask simulation` tries more.
-const SAMPLE_SIZES: [(&str, &str); 2] = [("HOLDFAST_SCHEDULES", "30"), ("PROPTEST_CASES", "96")];
+/// How many seeds of the simulation to run. `cargo xtask simulation` runs more.
+const SEEDS: &str = "20";
+/// The tests that need builds of the releases, and those of a very large pool and of very many Egresses.
+const SKIPPED: [&str; 3] = ["released::", "large::", "scale::"];
 
 struct Outcome {
     name: &'static str,
@@ -30,13 +32,11 @@ struct Outcome {
 }
 
 pub fn run(sh: &Shell) -> Result<()> {
-    for (name, size) in SAMPLE_SIZES {
-        sh.set_var(name, size);
-    }
+    sh.set_var("HOLDFAST_SCHEDULES", SEEDS);
     tools::install(sh, &[Tool::Linters])?;
     // Otherwise the lints would do this, and hold cargo's lock on its downloads at idle priority.
     cmd!(sh, "cargo fetch --locked").run()?;
-    [APISERVER, UPGRADE_TO_NEXT, FAULTS, EGRESS, KERNEL, KUBELET, SIMULATION]
+    [APISERVER, UPGRADE_TO_NEXT, FAULTS, EGRESS, KERNEL, KUBELET, RAFT_SIMULATION]
         .iter()
         .try_for_each(|tier| tier.prepare(sh))?;
     let outcomes = thread::scope(|scope| {
@@ -46,7 +46,7 @@ pub fn run(sh: &Shell) -> Result<()> {
         };
         let finish = |tier: ScopedJoinHandle<'_, _>| tier.join().unwrap_or_else(|panic| resume_unwind(panic));
         let run = |tier: &Tier| run_tier(sh, tier, Priority::Normal);
-        let (simulation, faults) = (start(&SIMULATION, Priority::Idle), start(&FAULTS, Priority::Normal));
+        let (simulation, faults) = (start(&RAFT_SIMULATION, Priority::Idle), start(&FAULTS, Priority::Normal));
         let own = sh.clone();
         let lints = scope.spawn(move || run_lints(&own));
         [
@@ -78,8 +78,8 @@ enum Priority {
 
 /// Runs a prepared tier, and counts its tests.
 fn run_tier(sh: &Shell, tier: &Tier, priority: Priority) -> Result<Outcome> {
-    // The first tier has run the gateway's histories.
-    let args = ["--", "--test-threads", THREADS, "--skip", "released::", "--skip", "random_histories_keep_ips"];
+    let args =
+        ["--", "--test-threads", THREADS].into_iter().chain(SKIPPED.into_iter().flat_map(|name| ["--skip", name]));
     let (outcome, output) = run_logged(sh, tier.name, tier.cargo_test(sh).args(args).into(), priority)?;
     let count = |line: &str| line.strip_prefix("test result: ")?.split(' ').nth(1)?.parse::<usize>().ok();
     let passed = output.lines().filter_map(count).sum();

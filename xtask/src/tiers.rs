@@ -95,6 +95,9 @@ pub const SIMULATION: Tier = Tier {
     build: |_| Ok(()),
 };
 
+/// The simulation tier as `ci` runs it. The first tier has run the gateway's simulation and the ledger's model.
+pub const RAFT_SIMULATION: Tier = Tier { selection: "--test simulation --features scenarios", ..SIMULATION };
+
 pub const ALL: [Tier; 7] = [SIMULATION, FAULTS, APISERVER, EGRESS, KERNEL, KUBELET, UPGRADE];
 
 impl Tier {
