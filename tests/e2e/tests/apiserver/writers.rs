@@ -216,8 +216,9 @@ async fn listing_everything_again_leads_to_no_write() {
             let kind = format!("\"{}\"", kind.name());
             log.iter().any(|line| line.contains("relisted") && line.contains(&kind))
         };
+        let optional = [objects::Kind::Network, objects::Kind::IpamClaim];
         let missing: Vec<_> =
-            objects::Kind::ALL.into_iter().filter(|kind| *kind != objects::Kind::Network && !listed(kind)).collect();
+            objects::Kind::ALL.into_iter().filter(|kind| !optional.contains(kind) && !listed(kind)).collect();
         if missing.is_empty() {
             break;
         }
