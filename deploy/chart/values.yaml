@@ -2,7 +2,7 @@
 mode: standalone
 # Controller replicas: 1, 3 or 5. Changing this later does not change Raft membership: see docs/operations/members.md.
 replicas: 3
-image: holdfast:0.3.0
+image: holdfast:0.4.0
 crds:
   # Install and upgrade Holdfast's CRDs. The chart never changes Antrea's, and never deletes a CRD.
   install: true

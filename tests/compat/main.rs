@@ -26,6 +26,11 @@ mod paths_of_727ea03 {
     include!("releases/727ea03/paths.rs");
 }
 
+#[allow(unused_imports, deprecated, reason = "that they resolve is the test")]
+mod paths_of_9183eb3 {
+    include!("releases/9183eb3/paths.rs");
+}
+
 use std::path::{Path, PathBuf};
 
 const FIRST_FORMAT: &str = "19a7e00";

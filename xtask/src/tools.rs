@@ -11,7 +11,7 @@ use xshell::{Shell, cmd};
 use crate::prerequisites::which;
 
 /// The commits of the releases, the last one first.
-pub const RELEASES: &str = "727ea03 9f02e8c";
+pub const RELEASES: &str = "9183eb3 727ea03 9f02e8c";
 const WHEREABOUTS: &str = "github.com/k8snetworkplumbingwg/whereabouts@v0.9.2";
 
 #[derive(Clone, Copy, Debug, ValueEnum)]

@@ -40,12 +40,15 @@ pub struct Release {
     commit: &'static str,
     /// The newest cluster version that it supports.
     pub version: u32,
+    /// The tag of its image, and the version that its binary reports. 0.2.0 calls itself 0.1.0.
+    pub tag: &'static str,
 }
 
 impl Release {
-    pub const FIRST: Release = Release { commit: "9f02e8c", version: 1 };
-    pub const LAST: Release = Release { commit: "727ea03", version: 2 };
-    pub const ALL: [Release; 2] = [Release::FIRST, Release::LAST];
+    pub const FIRST: Release = Release { commit: "9f02e8c", version: 1, tag: "0.1.0" };
+    pub const SECOND: Release = Release { commit: "727ea03", version: 2, tag: "0.1.0" };
+    pub const LAST: Release = Release { commit: "9183eb3", version: 3, tag: "0.3.0" };
+    pub const ALL: [Release; 3] = [Release::FIRST, Release::SECOND, Release::LAST];
 
     /// Its `holdfast`. Its image `holdfast.tar` and its `deploy` lie beside it.
     #[track_caller]

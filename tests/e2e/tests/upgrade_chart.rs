@@ -14,15 +14,14 @@ use holdfast_test_support::{ROOT, eventually};
 use serde_json::Value;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// Both releases call themselves this.
-const RELEASED_VERSION: &str = "0.1.0";
 const NETWORK: &str = r"--set-file 'agent.networks.00-pods\.conflist=deploy/agent/example/10-pods.conflist'";
 
 fn main() -> ExitCode {
     lan::main_serially(vec![
         Suite::new::<Site>("chart-first", &[case!(async the_first_release_with_ipam)]),
         Suite::new::<Site>("chart-pod-network", &[case!(async the_first_release_in_the_pod_network)]),
-        Suite::new::<Site>("chart-last", &[case!(async the_last_release_on_local_storage_with_helm_4)]),
+        Suite::new::<Site>("chart-second", &[case!(async the_second_release_on_local_storage_with_helm_4)]),
+        Suite::new::<Site>("chart-last", &[case!(async the_last_release_on_local_storage)]),
     ])
 }
 
@@ -38,10 +37,10 @@ async fn the_first_release_in_the_pod_network(site: &Site) {
     site.upgrade_and_roll_back(Release::FIRST).await;
 }
 
-async fn the_last_release_on_local_storage_with_helm_4(site: &mut Site) {
+async fn the_second_release_on_local_storage_with_helm_4(site: &mut Site) {
     site.helm = HELMS[1];
-    site.install(Release::LAST, &format!("--set storage.local.enabled=true {NETWORK}"));
-    site.upgrade_and_roll_back(Release::LAST).await;
+    site.install(Release::SECOND, &format!("--set storage.local.enabled=true {NETWORK}"));
+    site.upgrade_and_roll_back(Release::SECOND).await;
 
     // These kubelets keep that release's volumes in memory.
     let count_warnings = || site.shell("holdfast status --kubernetes").matches("data is on tmpfs").count();
@@ -49,6 +48,11 @@ async fn the_last_release_on_local_storage_with_helm_4(site: &mut Site) {
     site.shell(documented("Move local storage out of the kubelet"));
     assert_eq!(count_warnings(), 2);
     site.cluster.on(3, "test -f /var/lib/holdfast/identity").expect(0);
+}
+
+async fn the_last_release_on_local_storage(site: &Site) {
+    site.install(Release::LAST, &format!("--set storage.local.enabled=true {NETWORK}"));
+    site.upgrade_and_roll_back(Release::LAST).await;
 }
 
 /// The first `bash` block under a heading of the page on upgrades.
@@ -100,7 +104,7 @@ impl Site {
         let pods = self.cluster.example_ips().await;
         for (heading, version, cluster_version) in [
             ("Upgrade with Helm", VERSION, release.version),
-            ("Roll back", RELEASED_VERSION, release.version),
+            ("Roll back", release.tag, release.version),
             ("Upgrade with Helm", VERSION, release.version),
             ("End the rollback window", VERSION, NEWEST),
         ] {

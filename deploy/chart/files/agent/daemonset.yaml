@@ -57,7 +57,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: agent
-          image: holdfast:0.3.0
+          image: holdfast:0.4.0
           args: [agent, --install]
           env:
             - name: POD_NAMESPACE

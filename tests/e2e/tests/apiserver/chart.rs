@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use holdfast_e2e::control_plane::{ControlPlane, new_control_plane};
-use holdfast_e2e::tools::{HELMS, tool};
+use holdfast_e2e::tools::{HELMS, Release, tool};
 use holdfast_test_support::{ROOT, Ran};
 
 /// `helm package deploy/chart` at release 0.1.0.
@@ -100,6 +100,7 @@ fn an_upgrade_from_the_first_release_upgrades_only_our_outdated_crds(operator: &
     let before = operator.run(CRDS);
     operator.run(&format!("helm install holdfast {RELEASED} --create-namespace --set storage=2Gi,agent.enabled=true"));
     operator.refuses(UPGRADE, "image is holdfast:0.1.0, but this chart needs");
+    operator.refuses(&format!("{UPGRADE} --set image=holdfast:{}", Release::LAST.tag), "but this chart needs");
     operator.run(&format!("{UPGRADE} --set image=holdfast:next"));
     let fields = "{..containers[0].image} {..volumeClaimTemplates[0]..storage}";
     let set = format!("kubectl -n holdfast get statefulset/holdfast --output=jsonpath='{fields}'");

@@ -62,26 +62,50 @@ async fn catch_up_by_snapshot(mixed: &mut Mixed, release: Release, leader: usize
     eventually("it installs a snapshot", async || (installed(mixed) > before).then_some(())).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_of_each_release_is_upgraded() {
-    for release in Release::ALL {
-        let mut mixed = Mixed::of_build(3, &release.binary()).await;
-        mixed.raised(release.version).await;
-        roll(&mut mixed, release, &present_build(), PRESENT).await;
-    }
+async fn upgrade_from(release: Release) {
+    let mut mixed = Mixed::of_build(3, &release.binary()).await;
+    mixed.raised(release.version).await;
+    roll(&mut mixed, release, &present_build(), PRESENT).await;
 }
 
 /// A cluster that this build founds raises its version at once, so only an upgraded one can be held.
+async fn roll_back_to(release: Release) {
+    let mut mixed = Mixed::of_build(3, &release.binary()).await;
+    mixed.raised(release.version).await;
+    mixed.hold(release.version).await;
+
+    for number in 0..3 {
+        mixed.restart(number, present_build()).await;
+    }
+    let hold =
+        (release.version < PRESENT).then(|| format!("an operator holds the cluster version at {}", release.version));
+    mixed.held_back_by(hold.as_slice()).await;
+
+    roll(&mut mixed, release, &release.binary(), release.version).await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_of_this_build_is_rolled_back_to_each_release() {
-    for release in Release::ALL {
-        let mut mixed = Mixed::of_build(3, &release.binary()).await;
-        mixed.raised(release.version).await;
-        mixed.hold(release.version).await;
-        for number in 0..3 {
-            mixed.restart(number, present_build()).await;
-        }
-        mixed.held_back_by(&[format!("an operator holds the cluster version at {}", release.version)]).await;
-        roll(&mut mixed, release, &release.binary(), release.version).await;
+async fn the_last_release_is_upgraded() {
+    upgrade_from(Release::LAST).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_last_release_returns_in_a_rollback() {
+    roll_back_to(Release::LAST).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_older_release_is_upgraded() {
+    let [older @ .., _last] = Release::ALL;
+    for release in older {
+        upgrade_from(release).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_older_release_returns_in_a_rollback() {
+    let [older @ .., _last] = Release::ALL;
+    for release in older {
+        roll_back_to(release).await;
     }
 }

@@ -21,11 +21,20 @@ use serde_json::json;
 const FREE_LEASE: [&str; 4] = ["delete", "lease/holdfast", "--namespace=kube-system", "--ignore-not-found"];
 
 fn main() -> ExitCode {
-    let gateway: &[Case<Lab>] =
-        &[case!(the_last_release_works_in_every_mix), case!(the_first_release_works_in_every_mix)];
+    let gateway: &[Case<Lab>] = &[
+        case!(the_last_release_works_in_every_mix),
+        case!(the_second_release_works_in_every_mix),
+        case!(the_first_release_works_in_every_mix),
+    ];
     let last: &[Case<Runtime>] = &[case!(async pods_of_the_last_release_keep_their_addresses)];
+    let second: &[Case<Runtime>] = &[case!(async pods_of_the_second_release_keep_their_addresses)];
     let first: &[Case<Runtime>] = &[case!(async pods_of_the_first_release_keep_their_addresses)];
-    lan::main(vec![Suite::new("gateway", gateway), Suite::new("last-ipam", last), Suite::new("first-ipam", first)])
+    lan::main(vec![
+        Suite::new("gateway", gateway),
+        Suite::new("last-ipam", last),
+        Suite::new("second-ipam", second),
+        Suite::new("first-ipam", first),
+    ])
 }
 
 /// The command that keeps the cluster at the version of a release, so that its replicas can be rolled back.
@@ -44,6 +53,10 @@ fn mixes(release: Release) -> impl Iterator<Item = (PathBuf, PathBuf)> {
 
 async fn pods_of_the_last_release_keep_their_addresses(runtime: &mut Runtime) {
     start_pods_in_every_mix(runtime, Release::LAST).await;
+}
+
+async fn pods_of_the_second_release_keep_their_addresses(runtime: &mut Runtime) {
+    start_pods_in_every_mix(runtime, Release::SECOND).await;
 }
 
 async fn pods_of_the_first_release_keep_their_addresses(runtime: &mut Runtime) {
@@ -80,7 +93,12 @@ async fn start_pods_in_every_mix(runtime: &mut Runtime, release: Release) {
 
 fn the_last_release_works_in_every_mix(lab: &mut Lab) {
     keep_and_fail_over_in_every_mix(lab, Release::LAST);
-    agents_of_both_builds_are_witnesses_and_outlast_a_restore(lab);
+    agents_of_both_builds_are_witnesses_and_outlast_a_restore(lab, Release::LAST);
+}
+
+fn the_second_release_works_in_every_mix(lab: &mut Lab) {
+    keep_and_fail_over_in_every_mix(lab, Release::SECOND);
+    agents_of_both_builds_are_witnesses_and_outlast_a_restore(lab, Release::SECOND);
 }
 
 fn the_first_release_works_in_every_mix(lab: &mut Lab) {
@@ -115,19 +133,19 @@ fn keep_and_fail_over_in_every_mix(lab: &mut Lab, release: Release) {
 }
 
 /// Ends the hold after the last mix, and rolls two agents back.
-fn agents_of_both_builds_are_witnesses_and_outlast_a_restore(lab: &mut Lab) {
+fn agents_of_both_builds_are_witnesses_and_outlast_a_restore(lab: &mut Lab, release: Release) {
     let (flows, backup) = (Flows::to_partner(&SELECTED), format!("{MEMORY}/backup"));
     lab.replicas.holdfast(&format!("snapshot save {backup}"));
     lab.replicas.holdfast("settings set --rules-hold 0");
     for node in [1, 4] {
-        replace_agent(lab, node, &Release::LAST.binary());
+        replace_agent(lab, node, &release.binary());
     }
     lab.expect_witnesses(&NODES);
     lab.replicas.lose_data();
     lab.observer.watch_for(2 * LEASE);
     flows.expect_no_loss();
 
-    // An agent of the release cannot say that its lease is valid, so its IPs wait until the witnesses have cleared it.
+    // An agent of 0.2.0 cannot say that its lease is valid, so its IPs wait until the witnesses have cleared it.
     lab.free_controller_lease();
     lab.replicas.restore(&backup);
     lab.expect_sessions();
