@@ -57,6 +57,7 @@ pub fn cleanup(run_dir: &Path) -> io::Result<()> {
 /// restart lease.
 ///
 /// The futures are boxed, so that the agent is compiled in this crate, and not in the caller's.
+#[inline(never)]
 pub fn run(options: Options, stop: Pin<Box<dyn Future<Output = ()>>>) -> Pin<Box<dyn Future<Output = io::Result<()>>>> {
     Box::pin(run_until(options, stop))
 }

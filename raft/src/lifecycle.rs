@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -90,6 +91,11 @@ impl Tasks {
 
     /// Runs a task until the replica stops. Every task is essential, so a panic is fatal.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.spawn_boxed(Box::pin(task));
+    }
+
+    /// tokio's task code is compiled again for each type of future, so all tasks have one type.
+    fn spawn_boxed(&self, task: BoxFuture<'static, ()>) {
         let lifecycle = self.lifecycle.clone();
         let mut running = self.running.lock();
         if !self.lifecycle.is_stopping() {

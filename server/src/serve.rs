@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use futures::FutureExt;
+use futures::future::BoxFuture;
 use holdfast_bridge::session::Unfit;
 use holdfast_listener::bind_tcp;
 use holdfast_raft::{Node, ReadError};
@@ -33,6 +35,17 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs a replica until a signal or a fatal error stops it.
 pub async fn run(flags: Flags) -> Result<(), Error> {
+    run_boxed(flags).await
+}
+
+/// An `async fn` is compiled again in each crate that awaits it, with everything that it awaits and at that crate's
+/// optimisation level. The box keeps the replica in this crate.
+#[inline(never)]
+fn run_boxed(flags: Flags) -> BoxFuture<'static, Result<(), Error>> {
+    Box::pin(run_replica(flags))
+}
+
+async fn run_replica(flags: Flags) -> Result<(), Error> {
     let config = Config::load(flags)?;
     logging::start(config.log_format, &config.log_level)?;
     for flag in &config.without_effect {
@@ -74,12 +87,13 @@ pub async fn run(flags: Flags) -> Result<(), Error> {
     let stopped = Box::pin(async move { drop(stopping.wait_for(|stop| *stop).await) });
     let mut serving = tokio::spawn(grpc::serve(node.clone(), kubernetes.clone(), security.clone(), listener, stopped));
     let credentials = security.as_ref().map(|security| security.credentials.clone());
-    let refreshed = config.security.zip(security).map(|(files, security)| tokio::spawn(files.refresh(security)));
+    let refreshed =
+        config.security.zip(security).map(|(files, security)| tokio::spawn(files.refresh(security).boxed()));
     let archive = config.archive.map(|options| Archiver::spawn(node.clone(), options));
     let observed = MetricsServer { node: node.clone(), kubernetes, credentials, archive };
-    let observed = tokio::spawn(serve_metrics(observed, metrics));
+    let observed = tokio::spawn(serve_metrics(observed, metrics).boxed());
     let mut bridged = tokio::spawn(run_bridge(node.clone(), bridge));
-    let seeding = tokio::spawn(seed_when_ready(node.clone(), name, config.seed));
+    let seeding = tokio::spawn(seed_when_ready(node.clone(), name, config.seed).boxed());
     let ended = tokio::select! {
         name = signals.next() => {
             info!(signal = name, "stopping");

@@ -14,20 +14,19 @@ use holdfast_statemachine::row::Holder;
 use super::entries::{Entry, OrdinalId};
 use super::holdings::ReservedAddress;
 use super::shared_list::{Ownership, SharedList};
-use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::watch::Cache;
 
 /// The inputs of the search, for one version of a pool.
-pub struct DisplacedPods<'a, L> {
-    pub ledger: &'a TermLedger<L>,
+pub struct DisplacedPods<'a> {
+    pub ledger: &'a TermLedger,
     pub cache: &'a Cache,
     pub list: &'a SharedList,
     /// The pool's addresses that the ledger reserves for ordinals.
     pub held: &'a BTreeMap<IpAddr, ReservedAddress>,
 }
 
-impl<L: Ledger> DisplacedPods<'_, L> {
+impl DisplacedPods<'_> {
     /// `is_observed` says whether the ledger has already recorded the other writers' entries.
     pub fn find(&self, entries: &[Entry], ownership: &[Ownership], is_observed: bool) -> BTreeSet<Key> {
         let others =

@@ -11,8 +11,8 @@ use tracing::{debug, warn};
 
 use super::pool_view::PoolView;
 use crate::diagnostics::report::Report;
+use crate::ledger::Unproposed;
 use crate::ledger::term_ledger::TermLedger;
-use crate::ledger::{Ledger, Unproposed};
 use crate::mirror::Next;
 use crate::watch::Cache;
 
@@ -22,8 +22,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 const REBOUND_MAX: usize = 64;
 
 /// Records the list's new entries in the ledger, and rebinds displaced Pods.
-pub async fn record_foreign_entries<L: Ledger>(
-    ledger: &TermLedger<L>,
+pub async fn record_foreign_entries(
+    ledger: &TermLedger,
     cache: &Cache,
     report: &Report,
     pool: &Key,

@@ -18,7 +18,6 @@ use super::entries::{Entry, OrdinalId, parse_entries};
 use super::holdings::{ReservedAddress, list_reserved_addresses};
 use super::merge::{Merged, merge_entries};
 use super::shared_list::{Missing, Ownership, SharedList};
-use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::watch::Cache;
 
@@ -44,8 +43,8 @@ pub struct PoolView {
 
 impl PoolView {
     /// `None` if the ledger does not know this pool.
-    pub fn new<L: Ledger>(
-        ledger: &TermLedger<L>,
+    pub fn new(
+        ledger: &TermLedger,
         cache: &Cache,
         list: &mut SharedList,
         id: &PoolId,
@@ -98,7 +97,7 @@ impl PoolView {
 
     /// Whether a reservation may be waiting for the unrecorded changes: another writer has an entry for one of its
     /// ordinals or addresses, or addresses have become free.
-    pub fn may_block_reservation<L: Ledger>(&self, ledger: &TermLedger<L>) -> bool {
+    pub fn may_block_reservation(&self, ledger: &TermLedger) -> bool {
         let mut others = self.entries.iter().zip(&self.ownership).filter(|(_, it)| **it == Ownership::Others);
         let waits = || ledger.read(|ledger| ledger.tables().reservations().values().any(|row| row.waiting.is_some()));
         !self.displaced.is_empty()

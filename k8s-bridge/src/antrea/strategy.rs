@@ -19,7 +19,6 @@ use super::pool_view::{PoolView, UnlistedCause};
 use super::shared_list::SharedList;
 use crate::events::Event;
 use crate::events::unlisted::{Change, MissingReason};
-use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::mirror::{Failure, Next, Pass, Strategy, put_status};
 
@@ -32,8 +31,8 @@ const CONFLICT_BACKOFF: Duration = Duration::from_millis(20);
 const OBSERVE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Adds and removes Holdfast's entries in the lists of IPPools. Nothing else is written in this mode.
-pub struct Antrea<L> {
-    ledger: TermLedger<L>,
+pub struct Antrea {
+    ledger: TermLedger,
 }
 
 /// The state of one pool between passes.
@@ -46,7 +45,7 @@ pub struct ExtraState {
     observed_at: Option<Instant>,
 }
 
-impl<L: Ledger> Strategy for Antrea<L> {
+impl Strategy for Antrea {
     type ExtraState = ExtraState;
 
     async fn write_spec(&self, pass: &mut Pass<ExtraState>) -> Next {
@@ -102,8 +101,8 @@ impl<L: Ledger> Strategy for Antrea<L> {
     }
 }
 
-impl<L: Ledger> Antrea<L> {
-    pub fn new(ledger: TermLedger<L>) -> Antrea<L> {
+impl Antrea {
+    pub fn new(ledger: TermLedger) -> Antrea {
         Antrea { ledger }
     }
 

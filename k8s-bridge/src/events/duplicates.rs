@@ -16,7 +16,6 @@ use serde_json::Value;
 
 use super::feedback::Feedback;
 use super::{Event, last_repetition_due};
-use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::watch::{Objects, WorkQueues};
 
@@ -39,14 +38,14 @@ enum Scope {
 /// An IP, and its Pods with their UIDs.
 type Duplicate = (IpAddr, Scope, Vec<(Key, Name)>);
 
-pub struct DuplicateMonitor<L> {
-    pub ledger: TermLedger<L>,
+pub struct DuplicateMonitor {
+    pub ledger: TermLedger,
     pub objects: Arc<Objects>,
     pub queues: Arc<WorkQueues>,
     pub feedback: Arc<Feedback>,
 }
 
-impl<L: Ledger> DuplicateMonitor<L> {
+impl DuplicateMonitor {
     pub async fn run(self) {
         let (mut since, mut last_scan) = (BTreeMap::<Duplicate, Timestamp>::new(), Timestamp::now());
         loop {

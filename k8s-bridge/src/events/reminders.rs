@@ -16,7 +16,6 @@ use jiff::Timestamp;
 
 use super::feedback::Feedback;
 use crate::events::{Event, format_waiting_note, last_repetition_due};
-use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::watch::Objects;
 
@@ -26,14 +25,14 @@ const LOOK_BACK: Duration = Duration::from_mins(1);
 const CHUNK: usize = 1_000;
 
 /// Re-emits Events during one leader session.
-pub struct Reminders<L> {
-    ledger: TermLedger<L>,
+pub struct Reminders {
+    ledger: TermLedger,
     objects: Arc<Objects>,
     feedback: Arc<Feedback>,
 }
 
-impl<L: Ledger> Reminders<L> {
-    pub fn new(ledger: TermLedger<L>, objects: Arc<Objects>, feedback: Arc<Feedback>) -> Reminders<L> {
+impl Reminders {
+    pub fn new(ledger: TermLedger, objects: Arc<Objects>, feedback: Arc<Feedback>) -> Reminders {
         Reminders { ledger, objects, feedback }
     }
 
@@ -123,6 +122,7 @@ mod tests {
     use crate::diagnostics::report::Report;
     use crate::events::{EventReceivers, Recorder};
     use crate::in_memory::InMemory;
+    use crate::ledger::any_ledger::AnyLedger;
 
     /// A time so many minutes after every entry of the ledger.
     fn at(minutes: i64) -> Timestamp {
@@ -130,12 +130,12 @@ mod tests {
     }
 
     /// The reminders of a new leader, and the Events that they record.
-    fn elected(ledger: &InMemory) -> (Reminders<InMemory>, EventReceivers) {
+    fn elected(ledger: &InMemory) -> (Reminders, EventReceivers) {
         let report = Arc::new(Report::default());
         let (recorder, events) = Recorder::new(report.clone());
         let objects = Arc::new(Objects::new(Api::new().client()));
         let feedback = Arc::new(Feedback::new(recorder, report));
-        (Reminders::new(TermLedger::new(ledger.clone(), 1, "c"), objects, feedback), events)
+        (Reminders::new(TermLedger::new(AnyLedger::new(ledger.clone()), 1, "c"), objects, feedback), events)
     }
 
     fn declare<T: Watchable>(ledger: &InMemory, object: &Value) {
@@ -152,7 +152,7 @@ mod tests {
     }
 
     /// The Events between two times.
-    async fn told(of: &mut (Reminders<InMemory>, EventReceivers), after: i64, until: i64) -> Vec<Event> {
+    async fn told(of: &mut (Reminders, EventReceivers), after: i64, until: i64) -> Vec<Event> {
         of.0.emit_due(at(after), at(until)).await;
         std::iter::from_fn(|| of.1.repetitions.try_recv().ok()).map(|(_, event)| event).collect()
     }

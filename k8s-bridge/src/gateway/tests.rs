@@ -18,6 +18,7 @@ use tokio::time::timeout;
 use crate::gateway::{GatewayStatus, GatewayView, NotListed, Source, Tracker, Update, bandwidth};
 use crate::in_memory::InMemory;
 use crate::ledger::Ledger;
+use crate::ledger::any_ledger::AnyLedger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::watch::{Objects, WatchEvent};
 
@@ -49,7 +50,8 @@ impl Fixture {
         self.source = None;
         let source = self.source.insert(Source::new(self.view.clone()));
         self.findings = findings(&self.api);
-        let tracker = Tracker::new(TermLedger::new(self.ledger.clone(), 1, "c"), source, self.findings.clone());
+        let tracker =
+            Tracker::new(TermLedger::new(AnyLedger::new(self.ledger.clone()), 1, "c"), source, self.findings.clone());
         let (sender, receiver) = unbounded_channel();
         tokio::spawn(tracker.run(self.api.client(), receiver));
         self.watch_events = sender;

@@ -25,7 +25,6 @@ use super::egress_status::GatewayStatus;
 use super::pod_queries::ExplainRequest;
 use super::service_cidrs::poll_service_cidrs;
 use super::view::{GatewayView, Source, Update};
-use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::watch::WatchEvent;
 
@@ -35,8 +34,8 @@ const BATCH: usize = 500;
 const REQUESTS_MAX: usize = 16;
 
 /// Keeps the gateway's view up to date during one leader session.
-pub struct Tracker<L> {
-    ledger: TermLedger<L>,
+pub struct Tracker {
+    ledger: TermLedger,
     view: Arc<GatewayView>,
     source: u64,
     findings: Arc<GatewayStatus>,
@@ -56,9 +55,9 @@ pub struct Tracker<L> {
     node_events: Option<mpsc::UnboundedSender<WatchEvent>>,
 }
 
-impl<L: Ledger> Tracker<L> {
+impl Tracker {
     /// Creates a tracker that sends updates until `source` is dropped.
-    pub fn new(ledger: TermLedger<L>, source: &Source, findings: Arc<GatewayStatus>) -> Tracker<L> {
+    pub fn new(ledger: TermLedger, source: &Source, findings: Arc<GatewayStatus>) -> Tracker {
         Tracker {
             ledger,
             view: source.view.clone(),

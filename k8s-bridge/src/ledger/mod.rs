@@ -1,5 +1,6 @@
 //! The bridge's interface to the ledger. This trait hides replicas, the Raft log and leadership.
 
+pub(crate) mod any_ledger;
 pub(crate) mod term_ledger;
 
 use std::net::IpAddr;

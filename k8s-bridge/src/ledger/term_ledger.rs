@@ -10,6 +10,7 @@ use holdfast_statemachine::{Action, Change, Command, Name, Rejection, Revision, 
 use tokio::sync::watch;
 
 use crate::diagnostics::trace::Trace;
+use crate::ledger::any_ledger::AnyLedger;
 use crate::ledger::{Gap, Ledger, Outcomes, Unproposed};
 
 /// This replica no longer leads, and its leader session is about to end.
@@ -20,16 +21,16 @@ pub struct Deposed;
 ///
 /// Each command names the term. An entry of another term rejects it, so a stale leader changes nothing.
 #[derive(Clone)]
-pub struct TermLedger<L> {
-    ledger: L,
+pub struct TermLedger {
+    ledger: AnyLedger,
     term: u64,
     start_revision: Revision,
     cluster: Arc<str>,
 }
 
-impl<L: Ledger> TermLedger<L> {
+impl TermLedger {
     /// `cluster` is the Raft cluster's ID.
-    pub fn new(ledger: L, term: u64, cluster: &str) -> TermLedger<L> {
+    pub fn new(ledger: AnyLedger, term: u64, cluster: &str) -> TermLedger {
         let start_revision = ledger.read(|ledger| ledger.tables().clock().revision);
         TermLedger { ledger, term, start_revision, cluster: cluster.into() }
     }

@@ -8,7 +8,6 @@ use holdfast_statemachine::command::{ObjectId, StatefulSetId};
 use holdfast_statemachine::row::{EgressItemRow, Holder, PodRef, ReservationRow};
 use holdfast_statemachine::{Change, Event, Name, PoolId, PoolKind, rules};
 
-use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 
 /// The objects whose condition reasons may be stale.
@@ -39,7 +38,7 @@ impl StaleReasons {
         self.nodes.extend(other.nodes);
     }
 
-    pub fn keys<L: Ledger>(&self, ledger: &TermLedger<L>) -> Vec<Key> {
+    pub fn keys(&self, ledger: &TermLedger) -> Vec<Key> {
         ledger.read(|ledger| {
             let tables = ledger.tables();
             let mut keys = Vec::new();
@@ -64,7 +63,7 @@ impl StaleReasons {
 
     /// The StatefulSets whose Reservations may have stale numbers: the waiting ones, and those with headroom, which
     /// ends before the next held address.
-    pub fn stateful_sets<L: Ledger>(&self, ledger: &TermLedger<L>) -> Vec<Key> {
+    pub fn stateful_sets(&self, ledger: &TermLedger) -> Vec<Key> {
         if !self.pools {
             return Vec::new();
         }
@@ -115,7 +114,7 @@ impl Affected {
     }
 
     /// The objects whose status is stale, apart from condition reasons.
-    pub fn keys<L: Ledger>(self, ledger: &TermLedger<L>) -> BTreeSet<Key> {
+    pub fn keys(self, ledger: &TermLedger) -> BTreeSet<Key> {
         let Affected { mut keys, ordinals, reopened, reattached, .. } = self;
         if !reattached.is_empty() {
             ledger.read(|ledger| {
@@ -146,7 +145,7 @@ impl Affected {
 
     /// The Pods that need another reconcile. One that was bound before its ordinal got an address may run without it.
     /// One that got an address for an interface may have ended before that, and no watch shows its end again.
-    pub fn pods_to_reconcile<L: Ledger>(&self, ledger: &TermLedger<L>) -> Vec<Key> {
+    pub fn pods_to_reconcile(&self, ledger: &TermLedger) -> Vec<Key> {
         let attached = self.attached.iter().cloned();
         if self.granted.is_empty() {
             return attached.collect();

@@ -6,18 +6,13 @@ use super::pass::{Next, Part, Pass};
 use super::requests::{Failure, apply_gateway};
 use crate::gateway::GatewayStatus;
 use crate::gateway::cilium::compute_gateway_update;
-use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 
 /// The most writes in one pass while they fail with conflicts.
 const ATTEMPTS: usize = 4;
 
 /// Another writer's change is undone at once, however often it comes, because traffic is lost or leaks until then.
-pub async fn write_gateway<L: Ledger, M: Default>(
-    ledger: &TermLedger<L>,
-    gateway: &GatewayStatus,
-    pass: &mut Pass<M>,
-) -> Next {
+pub async fn write_gateway<M: Default>(ledger: &TermLedger, gateway: &GatewayStatus, pass: &mut Pass<M>) -> Next {
     for _ in 0..ATTEMPTS {
         let Some(live) = pass.newest_version() else { return Next::Gone };
         let (update, _) =

@@ -14,7 +14,6 @@ use super::affected::{Affected, StaleReasons, attached_pod};
 use crate::events::feedback::Feedback;
 use crate::events::{Event, from_changes};
 use crate::gateway::GatewayView;
-use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::watch::{Objects, WorkQueues};
 
@@ -29,8 +28,8 @@ const RESERVATION_REFRESH_DELAY: Duration = Duration::from_mins(1);
 const RESERVATION_REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Follows the ledger during one leader session.
-pub struct Feed<L> {
-    ledger: TermLedger<L>,
+pub struct Feed {
+    ledger: TermLedger,
     objects: Arc<Objects>,
     queues: Arc<WorkQueues>,
     feedback: Arc<Feedback>,
@@ -42,19 +41,14 @@ pub struct Feed<L> {
     reasons_at: Option<Instant>,
 }
 
-impl<L: Ledger> Feed<L> {
-    pub fn new(
-        ledger: TermLedger<L>,
-        objects: Arc<Objects>,
-        queues: Arc<WorkQueues>,
-        feedback: Arc<Feedback>,
-    ) -> Feed<L> {
+impl Feed {
+    pub fn new(ledger: TermLedger, objects: Arc<Objects>, queues: Arc<WorkQueues>, feedback: Arc<Feedback>) -> Feed {
         let (entry, reasons) = (Vec::new(), StaleReasons::default());
         Feed { ledger, objects, queues, feedback, gateway: None, entry, reasons, reasons_at: None }
     }
 
     /// Lets Events say why a Node cannot serve a pool.
-    pub fn with_gateway(self, gateway: Option<Arc<GatewayView>>) -> Feed<L> {
+    pub fn with_gateway(self, gateway: Option<Arc<GatewayView>>) -> Feed {
         Feed { gateway, ..self }
     }
 

@@ -9,11 +9,10 @@ use tokio::time::Instant;
 
 use super::pass::{Next, Part, Pass};
 use super::requests::put_status;
-use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 
 /// The pass's own state is the status that was last sent.
-pub async fn write_claim_status<L: Ledger>(ledger: &TermLedger<L>, pass: &mut Pass<Option<Value>>) -> Next {
+pub async fn write_claim_status(ledger: &TermLedger, pass: &mut Pass<Option<Value>>) -> Next {
     let Some(live) = pass.newest_version() else { return Next::Gone };
     let (objects, key) = (pass.context.objects.clone(), pass.key.clone());
     let Ok(object) = &live.object else { return Next::UpToDate };

@@ -24,21 +24,20 @@ use super::requests::{Failure, patch_spec, put_status};
 use super::strategy::Strategy;
 use super::wanted_status::{WantedStatus, wanted_status};
 use crate::gateway::GatewayStatus;
-use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 
 /// The most writes in one pass while they fail with conflicts.
 const ATTEMPTS: usize = 4;
 
 /// Writes whole statuses, and the addresses that the ledger chose for Egresses.
-pub struct Standalone<L> {
-    ledger: TermLedger<L>,
+pub struct Standalone {
+    ledger: TermLedger,
     gateway: Option<Arc<GatewayStatus>>,
 }
 
-impl<L: Ledger> Standalone<L> {
+impl Standalone {
     /// With a gateway, an Egress's status follows the agents' reports.
-    pub fn new(ledger: TermLedger<L>, gateway: Option<Arc<GatewayStatus>>) -> Standalone<L> {
+    pub fn new(ledger: TermLedger, gateway: Option<Arc<GatewayStatus>>) -> Standalone {
         Standalone { ledger, gateway }
     }
 
@@ -76,7 +75,7 @@ impl<L: Ledger> Standalone<L> {
     }
 }
 
-impl<L: Ledger> Strategy for Standalone<L> {
+impl Strategy for Standalone {
     /// The last status that was sent for an IPAMClaim.
     type ExtraState = Option<Value>;
 

@@ -17,7 +17,6 @@ use serde_json::Value;
 
 use crate::events::feedback::Feedback;
 use crate::gateway::GatewayStatus;
-use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 
 /// The most held addresses in one read, because a read blocks the apply loop.
@@ -38,8 +37,8 @@ pub struct WantedStatus {
 }
 
 /// `None` if the ledger neither knows nor refuses this object, or for an Egress on which the gateway has not reported.
-pub fn wanted_status<L: Ledger>(
-    ledger: &TermLedger<L>,
+pub fn wanted_status(
+    ledger: &TermLedger,
     feedback: &Feedback,
     gateway: Option<&GatewayStatus>,
     key: &Key,
@@ -86,7 +85,7 @@ fn to_json_value(status: &impl Serialize) -> Value {
     serde_json::to_value(status).expect("a status holds only numbers, texts and lists, which are JSON")
 }
 
-fn wanted_external_ip_pool_status<L: Ledger>(ledger: &TermLedger<L>, key: &Key, live: &Live) -> Option<WantedStatus> {
+fn wanted_external_ip_pool_status(ledger: &TermLedger, key: &Key, live: &Live) -> Option<WantedStatus> {
     let id = PoolId { kind: PoolKind::ExternalIpPool, name: key.name.clone() };
     let desired_pool = live.desired_pool();
     let cluster = ledger.cluster();
@@ -103,7 +102,7 @@ fn wanted_external_ip_pool_status<L: Ledger>(ledger: &TermLedger<L>, key: &Key, 
     })
 }
 
-fn wanted_ip_pool_status<L: Ledger>(ledger: &TermLedger<L>, key: &Key, live: &Live) -> Option<WantedStatus> {
+fn wanted_ip_pool_status(ledger: &TermLedger, key: &Key, live: &Live) -> Option<WantedStatus> {
     let id = PoolId { kind: PoolKind::IpPool, name: key.name.clone() };
     let desired_pool = live.desired_pool();
     for attempt in 0..=ATTEMPTS {
@@ -138,13 +137,7 @@ struct IpPoolRead {
 }
 
 /// Reads a pool in chunks, between which entries may be applied. All chunks are of one state of the pool.
-fn read_ip_pool<L: Ledger>(
-    ledger: &TermLedger<L>,
-    id: &PoolId,
-    uid: &Name,
-    desired_pool: Option<&PutPool>,
-    chunk: usize,
-) -> Read {
+fn read_ip_pool(ledger: &TermLedger, id: &PoolId, uid: &Name, desired_pool: Option<&PutPool>, chunk: usize) -> Read {
     let mut all: Vec<IpAddressState> = Vec::new();
     let mut first_index = None;
     let cluster = ledger.cluster();
@@ -173,8 +166,8 @@ fn read_ip_pool<L: Ledger>(
     }
 }
 
-fn wanted_egress_status<L: Ledger>(
-    ledger: &TermLedger<L>,
+fn wanted_egress_status(
+    ledger: &TermLedger,
     key: &Key,
     live: &Live,
     realised: Option<&Realisations>,

@@ -29,8 +29,8 @@ use tracing::{info, warn};
 use super::addresses_at_risk::AddressesAtRisk;
 use super::reconciler::Reconciler;
 use super::unobserved_pods::BY_NAME_MAX;
+use crate::ledger::Unproposed;
 use crate::ledger::term_ledger::Deposed;
-use crate::ledger::{Ledger, Unproposed};
 use crate::watch::SyncState;
 
 /// The retry delay after a proposal that failed because this replica was not the leader.
@@ -51,7 +51,7 @@ struct PodLists {
     pods: BTreeMap<Name, Result<BTreeMap<Name, Name>, FailedRequest>>,
 }
 
-impl<L: Ledger> Reconciler<L> {
+impl Reconciler {
     /// The objects that the ledger records but the cache does not have.
     pub(crate) fn find_unlisted(&self) -> Vec<Key> {
         let nothing = BTreeMap::new();

@@ -18,7 +18,6 @@ use crate::gateway::GatewayStatus;
 use crate::gateway::cilium::{
     Blocker, as_policy, compute_gateway_update, find_unused_egresses, has_policy_egresses, plan_egresses,
 };
-use crate::ledger::Ledger;
 use crate::watch::SyncState;
 
 /// The delay before a failed proposal is retried, and before a change of a pool or of a Node's labels is noticed.
@@ -26,7 +25,7 @@ const RESYNC_INTERVAL: Duration = Duration::from_secs(5);
 /// The most commands in one entry.
 const ENTRY_MAX: usize = 256;
 
-impl<L: Ledger> Reconciler<L> {
+impl Reconciler {
     /// Runs until the future is dropped. `gateway` is `None` if the controller runs without the Egress gateway.
     pub async fn run_cilium_policies(&self, gateway: Option<Arc<GatewayStatus>>) {
         let mut versions = BTreeMap::<Key, Name>::new();

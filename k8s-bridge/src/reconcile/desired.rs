@@ -14,7 +14,6 @@ use holdfast_statemachine::{Action, Name, Rejection, Source, rules};
 use jiff::Timestamp;
 
 use super::reconciler::Reconciler;
-use crate::ledger::Ledger;
 
 /// The ledger actions for one object.
 pub struct Desired {
@@ -50,7 +49,7 @@ impl Desired {
 /// The number of objects between two yields to the runtime.
 const YIELD_EVERY: usize = 256;
 
-impl<L: Ledger> Reconciler<L> {
+impl Reconciler {
     /// Returns the deleted Pods that may still run, which the ledger must record first, and the objects' actions in
     /// proposal order.
     ///

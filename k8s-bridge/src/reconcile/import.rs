@@ -9,7 +9,6 @@ use holdfast_statemachine::command::{Owner, PodOwner};
 use holdfast_statemachine::{Action, Mode, Name, PoolKind, rules};
 
 use super::reconciler::Reconciler;
-use crate::ledger::Ledger;
 
 /// The most addresses of one Pod. Its author can write any number into its annotation.
 const PER_POD_MAX: usize = 32;
@@ -19,7 +18,7 @@ fn is_import_enabled(pool: &Live) -> bool {
     pool.metadata.annotations.get(annotations::IMPORT).is_some_and(|value| value == "true")
 }
 
-impl<L: Ledger> Reconciler<L> {
+impl Reconciler {
     /// The action that grants a Pod the free addresses that it reports.
     pub(super) fn build_import_action(&self, live: &Live) -> Option<Action> {
         let Ok(Object::Pod(pod)) = &live.object else { return None };

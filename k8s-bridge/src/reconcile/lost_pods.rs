@@ -13,13 +13,13 @@ use tracing::{info, warn};
 
 use super::reconciler::Reconciler;
 use crate::diagnostics::report::Phase;
+use crate::ledger::Unproposed;
 use crate::ledger::term_ledger::Deposed;
-use crate::ledger::{Ledger, Unproposed};
 
 /// The most commands in one entry.
 const ENTRY_MAX: usize = 256;
 
-impl<L: Ledger> Reconciler<L> {
+impl Reconciler {
     /// The command for the Pod that the ledger records under `key`. `None` unless `is_gone` confirms the deletion of
     /// its UID and its containers may still run.
     pub(super) fn find_lost_pod(&self, key: &Key, is_gone: impl FnOnce(&Name) -> bool) -> Option<LosePod> {

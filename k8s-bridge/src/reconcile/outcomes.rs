@@ -17,12 +17,11 @@ use tracing::{info, warn};
 use super::desired::Desired;
 use super::reconciler::Reconciler;
 use crate::events::{Event, last_repetition_due};
-use crate::ledger::Ledger;
 
 /// The delay before a refused object is retried, because the reason may be gone.
 const REFUSAL_RETRY_DELAY: Duration = Duration::from_secs(30);
 
-impl<L: Ledger> Reconciler<L> {
+impl Reconciler {
     /// Handles an object whose desired state the ledger now reflects.
     pub(super) fn handle_accepted(&self, desired: &Desired) {
         self.queues.reconcile.reset_backoff(&desired.key);

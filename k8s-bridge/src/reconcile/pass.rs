@@ -5,10 +5,9 @@ use holdfast_k8s_objects::lane::Lane;
 use tokio::time::Instant;
 
 use super::reconciler::Reconciler;
-use crate::ledger::Ledger;
 use crate::ledger::term_ledger::Deposed;
 
-impl<L: Ledger> Reconciler<L> {
+impl Reconciler {
     /// Reconciles a lane's due keys until this replica is deposed. Keys that arrive during a pass wait for the next. A
     /// pass blocks only on the ledger, never on the API server.
     pub async fn run(&self, lane: Lane) {

@@ -14,15 +14,15 @@ use super::addresses_at_risk::{AddressesAtRisk, addresses_at_risk};
 use super::desired::Desired;
 use super::pod_checks::Ordinal;
 use super::reconciler::Reconciler;
+use crate::ledger::Unproposed;
 use crate::ledger::term_ledger::Deposed;
-use crate::ledger::{Ledger, Unproposed};
 
 /// The retry delay of a Pod that must be proposed after its StatefulSet.
 const STATEFUL_SET_WAIT: Duration = Duration::from_millis(100);
 /// The most commands in one entry.
 const ENTRY_MAX: usize = 256;
 
-impl<L: Ledger> Reconciler<L> {
+impl Reconciler {
     /// Proposes actions that do not depend on each other.
     ///
     /// An action whose preview is rejected is not proposed, because its retries would fill the log. It is previewed

@@ -6,13 +6,12 @@ use super::pod_checks::PodChecks;
 use super::readiness::Readiness;
 use super::seen_set::SeenSet;
 use crate::events::feedback::Feedback;
-use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::watch::{LaneQueues, Objects, WorkQueues};
 
 /// Reconciles objects into the ledger, during one leader session.
-pub struct Reconciler<L> {
-    pub(super) ledger: TermLedger<L>,
+pub struct Reconciler {
+    pub(super) ledger: TermLedger,
     pub(super) objects: Arc<Objects>,
     pub(super) queues: Arc<WorkQueues>,
     pub(super) feedback: Arc<Feedback>,
@@ -29,14 +28,14 @@ pub struct Reconciler<L> {
     pub(super) importing: SeenSet,
 }
 
-impl<L: Ledger> Reconciler<L> {
+impl Reconciler {
     pub fn new(
-        ledger: TermLedger<L>,
+        ledger: TermLedger,
         objects: Arc<Objects>,
         queues: Arc<WorkQueues>,
         feedback: Arc<Feedback>,
         readiness: Readiness,
-    ) -> Reconciler<L> {
+    ) -> Reconciler {
         Reconciler {
             ledger,
             objects,

@@ -16,7 +16,6 @@ use kube::{Api, Client, ResourceExt};
 use tracing::warn;
 
 use crate::diagnostics::report::Report;
-use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 
 /// The most releases in one entry.
@@ -29,8 +28,8 @@ const POOL_ANNOTATION: &str = "service.antrea.io/external-ip-pool";
 const OWNER_PREFIX: &str = "Service ";
 
 /// The addresses that the ledger holds for Services, during one leader session.
-pub struct Services<L> {
-    ledger: TermLedger<L>,
+pub struct Services {
+    ledger: TermLedger,
     client: Client,
     report: Arc<Report>,
 }
@@ -44,8 +43,8 @@ struct LoadBalancer {
     uid: Name,
 }
 
-impl<L: Ledger> Services<L> {
-    pub fn new(ledger: TermLedger<L>, client: Client, report: Arc<Report>) -> Services<L> {
+impl Services {
+    pub fn new(ledger: TermLedger, client: Client, report: Arc<Report>) -> Services {
         Services { ledger, client, report }
     }
 
@@ -138,6 +137,8 @@ mod tests {
 
     use super::*;
     use crate::in_memory::InMemory;
+    use crate::ledger::Ledger;
+    use crate::ledger::any_ledger::AnyLedger;
 
     #[tokio::test]
     async fn an_address_is_held_until_its_service_has_none() {
@@ -159,7 +160,8 @@ mod tests {
             addresses: vec![[1, 1, 1, 2].into()],
         };
         ledger.apply(vec![Action::PutPool(pool), Action::Grant(grant)]);
-        let services = Services::new(TermLedger::new(ledger.clone(), 1, "c"), api.client(), Arc::default());
+        let services =
+            Services::new(TermLedger::new(AnyLedger::new(ledger.clone()), 1, "c"), api.client(), Arc::default());
         let held = || ledger.read(|ledger| ledger.tables().grants().len());
         let service = |annotations: Value, ingress: Value| {
             let metadata = json!({"namespace": "db", "name": "web", "uid": "1", "annotations": annotations});

@@ -20,6 +20,7 @@ use crate::events::feedback::Feedback;
 use crate::events::{EventReceivers, Recorder};
 use crate::in_memory::{InMemory, to_cached};
 use crate::ledger::Ledger;
+use crate::ledger::any_ledger::AnyLedger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::watch::Objects;
 
@@ -30,7 +31,7 @@ const PAGE: &str = "<html><body>404 Not Found</body></html>";
 struct Fixture {
     api: Api,
     ledger: InMemory,
-    reconciler: Reconciler<InMemory>,
+    reconciler: Reconciler,
     events: EventReceivers,
 }
 
@@ -41,7 +42,7 @@ impl Fixture {
         let report = Arc::new(Report::default());
         let (recorder, events) = Recorder::new(report.clone());
         let reconciler = Reconciler::new(
-            TermLedger::new(ledger.clone(), 1, "c"),
+            TermLedger::new(AnyLedger::new(ledger.clone()), 1, "c"),
             Arc::new(Objects::new(api.client())),
             Arc::default(),
             Arc::new(Feedback::new(recorder, report)),

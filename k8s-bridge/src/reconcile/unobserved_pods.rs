@@ -21,7 +21,7 @@ use tracing::{info, warn};
 use super::addresses_at_risk::AddressesAtRisk;
 use super::pod_checks::{Check, LookupErrors};
 use super::reconciler::Reconciler;
-use crate::ledger::{Ledger, Unproposed};
+use crate::ledger::Unproposed;
 
 /// The most Pods of a Namespace that are fetched by name. For more, the Namespace is listed.
 pub const BY_NAME_MAX: usize = 20;
@@ -40,7 +40,7 @@ struct FoundPod {
     bind: Action,
 }
 
-impl<L: Ledger> Reconciler<L> {
+impl Reconciler {
     /// Runs Pod lookups until the future is dropped, and requeues the objects that waited for them.
     pub async fn run_pod_checks(&self) {
         let mut running = FuturesUnordered::new();

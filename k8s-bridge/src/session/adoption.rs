@@ -30,8 +30,8 @@ use super::waiting_pools::WaitingPools;
 use crate::diagnostics::report::{PassedOver, Phase};
 use crate::events::Event;
 use crate::events::feedback::Feedback;
+use crate::ledger::Unproposed;
 use crate::ledger::term_ledger::{Deposed, TermLedger};
-use crate::ledger::{Ledger, Unproposed};
 use crate::reconcile::{Reconciler, Services};
 use crate::watch::Objects;
 
@@ -42,15 +42,15 @@ const VERSION_WAIT: Duration = Duration::from_secs(2);
 const OPTIONAL_LIST_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Runs adoption during one leader session.
-pub struct Adoption<L> {
-    ledger: TermLedger<L>,
+pub struct Adoption {
+    ledger: TermLedger,
     objects: Arc<Objects>,
     feedback: Arc<Feedback>,
     mode: Mode,
 }
 
-impl<L: Ledger> Adoption<L> {
-    pub fn new(ledger: TermLedger<L>, objects: Arc<Objects>, feedback: Arc<Feedback>, mode: Mode) -> Adoption<L> {
+impl Adoption {
+    pub fn new(ledger: TermLedger, objects: Arc<Objects>, feedback: Arc<Feedback>, mode: Mode) -> Adoption {
         Adoption { ledger, objects, feedback, mode }
     }
 
@@ -67,7 +67,7 @@ impl<L: Ledger> Adoption<L> {
     }
 
     /// Adopts everything in the initial lists.
-    pub async fn complete(&self, reconciler: &Reconciler<L>, services: &Services<L>) -> Result<(), Deposed> {
+    pub async fn complete(&self, reconciler: &Reconciler, services: &Services) -> Result<(), Deposed> {
         self.feedback.report.enter(Phase::Adopting);
         let is_restored = self.claims().is_restored();
         self.wait_for_cluster_version().await;
@@ -144,12 +144,12 @@ impl<L: Ledger> Adoption<L> {
         translated.map(|it| it.extension).unwrap_or_default().of(action)
     }
 
-    fn claims(&self) -> Claims<'_, L> {
+    fn claims(&self) -> Claims<'_> {
         Claims { ledger: &self.ledger, cache: &self.objects.cache, mode: self.mode }
     }
 
     /// All claims in the order of their adoption, and the entries that cannot be adopted.
-    async fn collect_claims(&self, services: &Services<L>) -> ([Vec<AdoptItem>; 4], Vec<(Key, String)>) {
+    async fn collect_claims(&self, services: &Services) -> ([Vec<AdoptItem>; 4], Vec<(Key, String)>) {
         let claims = self.claims();
         let PoolClaims { used, others, left_out } = claims.collect_from_pools();
         let (mut running, mut external) = (Vec::new(), Vec::new());
@@ -185,7 +185,7 @@ impl<L: Ledger> Adoption<L> {
     }
 
     /// Puts the ranges with claimed addresses into effect. Returns why adoption is blocked, if it is.
-    async fn activate_claimed_ranges(&self, services: &Services<L>) -> Result<Option<String>, Deposed> {
+    async fn activate_claimed_ranges(&self, services: &Services) -> Result<Option<String>, Deposed> {
         if self.ledger.read(|it| it.tables().pools().values().all(|row| row.waiting.is_none())) {
             return Ok(None);
         }
@@ -231,7 +231,7 @@ impl<L: Ledger> Adoption<L> {
     }
 
     /// A Node that hosts an egress IP must not lose it for the labels, the selectors or a drain of the backup.
-    async fn update_egress_nodes(&self, reconciler: &Reconciler<L>, claims: &[AdoptItem]) -> Result<(), Deposed> {
+    async fn update_egress_nodes(&self, reconciler: &Reconciler, claims: &[AdoptItem]) -> Result<(), Deposed> {
         for kind in [Kind::ExternalIpPool, Kind::Node] {
             reconciler.reconcile_keys(self.objects.cache.keys(kind)).await?;
         }
@@ -249,7 +249,7 @@ impl<L: Ledger> Adoption<L> {
     }
 
     /// The gateway resumes when the adoption ends. By then no Egress of the backup may select the Pods of another.
-    async fn delete_vanished_egresses(&self, reconciler: &Reconciler<L>) -> Result<(), Deposed> {
+    async fn delete_vanished_egresses(&self, reconciler: &Reconciler) -> Result<(), Deposed> {
         for failures in 0.. {
             let mut vanished = reconciler.find_unlisted();
             vanished.retain(|key| key.kind == Kind::Egress);
@@ -312,7 +312,7 @@ impl<L: Ledger> Adoption<L> {
     }
 
     /// Reconciles pools and Nodes until the ledger has recorded or rejected each.
-    async fn reconcile_pools_and_nodes(&self, reconciler: &Reconciler<L>) -> Result<(), Deposed> {
+    async fn reconcile_pools_and_nodes(&self, reconciler: &Reconciler) -> Result<(), Deposed> {
         for kind in [Kind::IpPool, Kind::ExternalIpPool, Kind::Node] {
             let mut failures = 0;
             loop {

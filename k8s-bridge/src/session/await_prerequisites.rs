@@ -19,6 +19,7 @@ use super::prerequisites::{self, Unfit};
 use crate::diagnostics::report::{Phase, Report};
 use crate::events::{self, Event, Recorder};
 use crate::ledger::Ledger;
+use crate::ledger::any_ledger::AnyLedger;
 use crate::watch::Objects;
 
 /// The API server forgets an Event after an hour, so the Event is repeated.
@@ -29,8 +30,8 @@ const REPEAT_INTERVAL: Duration = Duration::from_mins(10);
 /// Before adoption has completed, it fails at once: an operator is installing the controller and can act. After that,
 /// workloads depend on the ledger, so it waits until the cause is gone. It always waits for a Lease that another Raft
 /// cluster holds.
-pub async fn wait_until_met<L: Ledger>(
-    ledger: &L,
+pub async fn wait_until_met(
+    ledger: &AnyLedger,
     client: &Client,
     lease: &GroupLease,
     mode: Mode,
@@ -66,8 +67,8 @@ pub async fn wait_until_unmet(client: &Client, mode: Mode, period: Duration, rep
     }
 }
 
-async fn acquire_lease_and_check<L: Ledger>(
-    ledger: &L,
+async fn acquire_lease_and_check(
+    ledger: &AnyLedger,
     client: &Client,
     lease: &GroupLease,
     mode: Mode,

@@ -18,14 +18,13 @@ use holdfast_statemachine::row::{GrantRow, Holder, PoolId, PoolKind};
 use holdfast_statemachine::{Action, Name, Range, Source, address, pool_spec};
 use serde_json::Value;
 
-use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::watch::Cache;
 
 /// Collects the claims of all listed objects.
-pub struct Claims<'a, L> {
+pub struct Claims<'a> {
     /// The ledger must already have the pools.
-    pub ledger: &'a TermLedger<L>,
+    pub ledger: &'a TermLedger,
     pub cache: &'a Cache,
     pub mode: Mode,
 }
@@ -54,7 +53,7 @@ enum EntryError {
     NoOwner,
 }
 
-impl<L: Ledger> Claims<'_, L> {
+impl Claims<'_> {
     pub fn is_restored(&self) -> bool {
         self.ledger.read(|ledger| ledger.tables().adoption().is_some_and(|row| row.restored))
     }
@@ -351,6 +350,8 @@ mod tests {
 
     use super::*;
     use crate::in_memory::InMemory;
+    use crate::ledger::Ledger;
+    use crate::ledger::any_ledger::AnyLedger;
 
     /// The addresses of an Egress that only Holdfast wrote, of those that are adopted as chosen.
     fn chosen(spec: &Value, field: &str) -> Vec<String> {
@@ -404,7 +405,7 @@ mod tests {
         cache.apply(Key::pod(&"db".into(), &"web".into()), Arc::new(web));
         let next = InMemory::new();
         next.apply(vec![Action::Adopt(Adopt::Begin { mode: Mode::Standalone }), put]);
-        let ledger = TermLedger::new(next.clone(), 1, "next");
+        let ledger = TermLedger::new(AnyLedger::new(next.clone()), 1, "next");
         let claims = Claims { ledger: &ledger, cache: &cache, mode: Mode::Standalone }.collect_from_pools();
         next.apply(vec![Action::Adopt(Adopt::Held(claims.others)), Action::Adopt(Adopt::End)]);
         next.attach("web", "u", "eth0");
@@ -421,7 +422,7 @@ mod tests {
                 IpPools::reduce_for_cache(json!({"metadata": {"name": "p"}, "status": status})).expect("is kept");
             let cache = Cache::default();
             cache.apply(Key::cluster(Kind::IpPool, "p".into()), Arc::new(live));
-            let ledger = TermLedger::new(InMemory::new(), 1, "former");
+            let ledger = TermLedger::new(AnyLedger::new(InMemory::new()), 1, "former");
             Claims { ledger: &ledger, cache: &cache, mode: Mode::Standalone }.collect_from_pools().left_out
         };
         assert_eq!(left_out(1), []);

@@ -11,7 +11,6 @@ use tracing::info;
 
 use super::ended::SessionEnd;
 use crate::diagnostics::report::Phase;
-use crate::ledger::Ledger;
 use crate::mirror::{Context, Strategy, Writers};
 use crate::reconcile::Reconciler;
 
@@ -23,16 +22,16 @@ pub struct InitialList {
 }
 
 /// The inputs of one lane. Lanes share everything except their queues.
-pub struct LaneSession<L> {
+pub struct LaneSession {
     pub lane: Lane,
     /// The initial lists of its kinds.
     pub lists: Vec<InitialList>,
-    pub reconciler: Arc<Reconciler<L>>,
+    pub reconciler: Arc<Reconciler>,
     /// The state that all writers share, such as the rate limits.
     pub context: Arc<Context>,
 }
 
-impl<L: Ledger> LaneSession<L> {
+impl LaneSession {
     /// Begins as soon as the lane's own kinds are listed, and works until the term is over. Nothing is written before
     /// all listed objects have been compared with the ledger.
     pub async fn run<S: Strategy>(self, strategy: S) -> SessionEnd {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use holdfast_k8s_client::{
     CiliumPolicies, Egresses, ExternalIpPools, IpPools, IpamClaims, Namespaces, Networks, Nodes, Pods, StatefulSets,
     Watchable, Watched,
@@ -26,7 +27,6 @@ use crate::events::feedback::Feedback;
 use crate::events::reminders::Reminders;
 use crate::events::{self, Recorder};
 use crate::gateway::{BgpController, GatewayStatus, Source, Tracker};
-use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::mirror::{Context, Feed, Reservations, Standalone};
 use crate::pods::PodView;
@@ -34,17 +34,17 @@ use crate::reconcile::{Readiness, Reconciler, Services};
 use crate::watch::{Informer, Objects, WatchEvent, WorkQueues};
 
 /// The state that the bridge's tasks share during one term. Each task gets only the parts that it uses.
-pub struct LeaderSession<L> {
-    ledger: TermLedger<L>,
+pub struct LeaderSession {
+    ledger: TermLedger,
     objects: Arc<Objects>,
     queues: Arc<WorkQueues>,
     feedback: Arc<Feedback>,
 }
 
-impl<L: Ledger> LeaderSession<L> {
+impl LeaderSession {
     /// Works until the term is over, or until something keeps the bridge from working.
     pub async fn run(
-        ledger: TermLedger<L>,
+        ledger: TermLedger,
         client: Client,
         options: &Options,
         report: Arc<Report>,
@@ -72,7 +72,7 @@ impl<L: Ledger> LeaderSession<L> {
         pods.node_problems.start_session(&session.objects, &session.feedback);
         let reconciler = Arc::new(session.build_reconciler(options));
         // Dropping a set ends every task in it.
-        let mut tasks = JoinSet::new();
+        let mut tasks = Tasks::default();
         tasks.spawn(events::write(events, session.objects.clone(), report.clone()));
         tasks.spawn(session.build_feed().with_gateway(options.gateway.clone()).run());
         tasks.spawn(session.build_services().run());
@@ -115,7 +115,7 @@ impl<L: Ledger> LeaderSession<L> {
                 Some(Ok(ended)) => return ended,
                 Some(Err(error)) => Some(error),
             },
-            ended = tasks.join_next() => ended.and_then(Result::err),
+            ended = tasks.0.join_next() => ended.and_then(Result::err),
         };
         let why = failure.map_or_else(|| "a task exited unexpectedly".to_owned(), |error| error.to_string());
         error!(why, "a Kubernetes bridge task failed; restarting the bridge");
@@ -124,7 +124,7 @@ impl<L: Ledger> LeaderSession<L> {
     }
 
     /// Spawns the Pod and deletion checks. They run beside the lanes, so that no lane blocks on the API server.
-    fn spawn_safety_checks(tasks: &mut JoinSet<()>, reconciler: &Arc<Reconciler<L>>) {
+    fn spawn_safety_checks(tasks: &mut Tasks, reconciler: &Arc<Reconciler>) {
         let pods = reconciler.clone();
         tasks.spawn(async move { pods.run_pod_checks().await });
         for lane in Lane::ALL {
@@ -134,12 +134,7 @@ impl<L: Ledger> LeaderSession<L> {
     }
 
     /// The lanes that have a watched kind.
-    fn build_lanes(
-        &self,
-        lists: &[InitialList],
-        reconciler: &Arc<Reconciler<L>>,
-        options: &Options,
-    ) -> Vec<LaneSession<L>> {
+    fn build_lanes(&self, lists: &[InitialList], reconciler: &Arc<Reconciler>, options: &Options) -> Vec<LaneSession> {
         let (objects, queues, feedback) = (self.objects.clone(), self.queues.clone(), self.feedback.clone());
         let context = Arc::new(Context::new(objects, queues, feedback, options.status_rate, options.pace_tenants));
         self.feedback.report.metrics.set_load_source(Arc::<Context>::downgrade(&context));
@@ -151,22 +146,22 @@ impl<L: Ledger> LeaderSession<L> {
         with_lists.map(session).collect()
     }
 
-    fn build_adoption(&self, mode: Mode) -> Adoption<L> {
+    fn build_adoption(&self, mode: Mode) -> Adoption {
         Adoption::new(self.ledger.clone(), self.objects.clone(), self.feedback.clone(), mode)
     }
 
-    fn build_reconciler(&self, options: &Options) -> Reconciler<L> {
+    fn build_reconciler(&self, options: &Options) -> Reconciler {
         let readiness = Readiness { grace: options.node_grace, stable: options.node_stable };
         let (objects, queues, feedback) = (self.objects.clone(), self.queues.clone(), self.feedback.clone());
         Reconciler::new(self.ledger.clone(), objects, queues, feedback, readiness)
     }
 
-    fn build_feed(&self) -> Feed<L> {
+    fn build_feed(&self) -> Feed {
         Feed::new(self.ledger.clone(), self.objects.clone(), self.queues.clone(), self.feedback.clone())
     }
 
     /// Writes Reservations once the StatefulSets are listed. No Pod or Egress waits for them.
-    fn run_reservation_writer(&self, lists: &[InitialList]) -> impl Future<Output = ()> + use<L> {
+    fn run_reservation_writer(&self, lists: &[InitialList]) -> impl Future<Output = ()> + use<> {
         let (ledger, objects) = (self.ledger.clone(), self.objects.clone());
         let reservations = Reservations::new(ledger, objects, self.queues.clone(), self.feedback.clone());
         let addresses = lists.iter().filter(|list| Lane::of(list.kind) == Lane::Addresses).cloned().collect();
@@ -177,17 +172,17 @@ impl<L: Ledger> LeaderSession<L> {
         }
     }
 
-    fn build_duplicate_monitor(&self) -> DuplicateMonitor<L> {
+    fn build_duplicate_monitor(&self) -> DuplicateMonitor {
         let (objects, queues, feedback) = (self.objects.clone(), self.queues.clone(), self.feedback.clone());
         DuplicateMonitor { ledger: self.ledger.clone(), objects, queues, feedback }
     }
 
-    fn build_services(&self) -> Services<L> {
+    fn build_services(&self) -> Services {
         Services::new(self.ledger.clone(), self.objects.client.clone(), self.feedback.report.clone())
     }
 
     /// Repeats Warning Events, once all kinds are listed.
-    fn run_reminders(&self, lists: &[InitialList], period: Duration) -> impl Future<Output = ()> + use<L> {
+    fn run_reminders(&self, lists: &[InitialList], period: Duration) -> impl Future<Output = ()> + use<> {
         let reminders = Reminders::new(self.ledger.clone(), self.objects.clone(), self.feedback.clone());
         let lists = lists.to_vec();
         async move {
@@ -200,7 +195,7 @@ impl<L: Ledger> LeaderSession<L> {
     /// Spawns the Egress gateway's tasks. Returns their findings for the mirror, and the sink for watch events.
     fn spawn_gateway_tasks(
         &self,
-        tasks: &mut JoinSet<()>,
+        tasks: &mut Tasks,
         source: &Source,
     ) -> (Arc<GatewayStatus>, mpsc::UnboundedSender<WatchEvent>) {
         let findings = Arc::new(GatewayStatus::new(self.objects.clone(), self.queues.clone()));
@@ -217,7 +212,7 @@ impl<L: Ledger> LeaderSession<L> {
     /// Spawns an informer for each kind that the mode needs.
     fn spawn_informers(
         &self,
-        tasks: &mut JoinSet<()>,
+        tasks: &mut Tasks,
         mode: Mode,
         watch_events: Option<mpsc::UnboundedSender<WatchEvent>>,
     ) -> Vec<InitialList> {
@@ -260,11 +255,22 @@ impl<L: Ledger> LeaderSession<L> {
     }
 }
 
-fn spawn_informer<T: Watchable>(informer: &Informer, tasks: &mut JoinSet<()>) -> InitialList
+fn spawn_informer<T: Watchable>(informer: &Informer, tasks: &mut Tasks) -> InitialList
 where
     Watched<T>: Resource<DynamicType = ()>,
 {
     let (sender, is_complete) = watch::channel(false);
     tasks.spawn(informer.clone().watch_kind::<T>(sender));
     InitialList { kind: T::KIND, is_complete }
+}
+
+/// The background tasks of a session.
+#[derive(Default)]
+struct Tasks(JoinSet<()>);
+
+impl Tasks {
+    /// tokio's task code is compiled again for each type of future, so all tasks are boxed into one type.
+    fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
+        self.0.spawn(task.boxed());
+    }
 }

@@ -14,10 +14,9 @@ use holdfast_statemachine::{Action, Name, PoolId, address};
 
 use super::claims::Claims;
 use crate::gateway::cilium::{as_policy, find_selected_node, plan_egresses};
-use crate::ledger::Ledger;
 use crate::watch::SyncState;
 
-impl<L: Ledger> Claims<'_, L> {
+impl Claims<'_> {
     /// The `status.ips` of the IPAMClaims on our networks, except of those that only wait for them.
     pub fn collect_from_ipam_claims(&self) -> Vec<AdoptItem> {
         let mut items = Vec::new();

@@ -10,14 +10,13 @@ use holdfast_statemachine::row::{GrantRow, Holder};
 use holdfast_statemachine::{Family, Source};
 
 use super::claims::{Claims, claimed_addresses, claimed_pod, is_pod_claim, ranges_contain};
-use crate::ledger::Ledger;
 
 /// A restored ledger, and the objects that were listed.
-pub struct Restored<'a, L> {
-    pub claims: Claims<'a, L>,
+pub struct Restored<'a> {
+    pub claims: Claims<'a>,
 }
 
-impl<L: Ledger> Restored<'_, L> {
+impl Restored<'_> {
     /// The grants that the ledger must revoke for the claims: R16.38. `certain` are claims of addresses that are seen
     /// in use, and `others` the other entries of pools. Between two equally certain claims, the recorded holder wins.
     pub fn find_grants_to_revoke<'b>(

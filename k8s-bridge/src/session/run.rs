@@ -4,6 +4,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use kube::Client;
 use tracing::{error, info};
 
@@ -16,6 +17,7 @@ use super::prerequisites::Unfit;
 use super::term_client::term_client;
 use crate::diagnostics::report::Report;
 use crate::ledger::Ledger;
+use crate::ledger::any_ledger::AnyLedger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::pods::PodView;
 
@@ -26,6 +28,28 @@ const RESTART_DELAY: Duration = Duration::from_secs(1);
 /// controller has never adopted the existing allocations.
 pub async fn run<L: Ledger>(
     ledger: L,
+    client: Client,
+    options: Options,
+    report: Arc<Report>,
+    pods: Arc<PodView>,
+) -> Unfit {
+    run_boxed(AnyLedger::new(ledger), client, options, report, pods).await
+}
+
+/// The box keeps the bridge's code in this crate: an `async fn` is compiled in each crate that awaits it.
+#[inline(never)]
+fn run_boxed(
+    ledger: AnyLedger,
+    client: Client,
+    options: Options,
+    report: Arc<Report>,
+    pods: Arc<PodView>,
+) -> BoxFuture<'static, Unfit> {
+    Box::pin(run_sessions(ledger, client, options, report, pods))
+}
+
+async fn run_sessions(
+    ledger: AnyLedger,
     client: Client,
     options: Options,
     report: Arc<Report>,

@@ -44,6 +44,7 @@ impl Node {
     /// the cluster. Then wait for [`ready`](Node::ready).
     ///
     /// The future is boxed, because the caller's crate would otherwise compile all of openraft again.
+    #[inline(never)]
     pub fn start(config: NodeConfig) -> BoxFuture<'static, Result<Node, Error>> {
         Box::pin(Node::open(config))
     }

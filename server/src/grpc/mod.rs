@@ -89,6 +89,7 @@ pub struct Security {
 /// the listener has full access.
 ///
 /// The futures are boxed, so that the server is compiled here, and not again for each caller.
+#[inline(never)]
 pub fn serve(
     node: Node,
     kubernetes: Option<Kubernetes>,

@@ -24,6 +24,7 @@ use crate::diagnostics::report::Report;
 use crate::events::Recorder;
 use crate::events::feedback::Feedback;
 use crate::in_memory::InMemory;
+use crate::ledger::any_ledger::AnyLedger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::watch::{Objects, WorkQueues};
 
@@ -60,7 +61,7 @@ impl Fixture {
         let (_, namespace) =
             Namespaces::reduce_for_cache(serde_json::from_value(namespace).expect("is one")).expect("is kept");
         objects.cache.apply(Key::cluster(Kind::Namespace, "db".into()), Arc::new(namespace));
-        let term_ledger = TermLedger::new(ledger.clone(), 1, "c");
+        let term_ledger = TermLedger::new(AnyLedger::new(ledger.clone()), 1, "c");
         let reservations = Reservations::new(term_ledger, objects.clone(), queues.clone(), feedback.clone());
         let shown = reservations.reservation_cache.clone();
         *shown.lock() = Some(Views::new());
@@ -325,7 +326,7 @@ async fn a_missing_crd_is_reported_until_it_is_installed() {
     let (api, ledger) = (Api::new(), InMemory::new());
     api.hide("/reservations", "404 page not found");
     let mut fixture = Fixture::new(api, ledger.clone());
-    let term_ledger = TermLedger::new(ledger, 1, "c");
+    let term_ledger = TermLedger::new(AnyLedger::new(ledger), 1, "c");
     let (objects, queues) = (fixture.objects.clone(), Arc::<WorkQueues>::default());
     let reservations = Reservations::new(term_ledger, objects, queues.clone(), fixture.feedback.clone());
     fixture.tasks.spawn(reservations.run());

@@ -14,7 +14,6 @@ use serde_json::Value;
 
 use crate::events::feedback::Feedback;
 use crate::events::unlisted::ListingState;
-use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::watch::Objects;
 
@@ -42,8 +41,8 @@ pub struct DesiredReservation {
 pub struct ListingUnknown;
 
 /// The Reservation that a StatefulSet should have. `None` if it should have none.
-pub fn build_desired_reservation<L: Ledger>(
-    ledger: &TermLedger<L>,
+pub fn build_desired_reservation(
+    ledger: &TermLedger,
     feedback: &Feedback,
     objects: &Objects,
     key: &Key,
@@ -133,7 +132,7 @@ fn needs_reservation_object(rows: &Rows, id: &StatefulSetId, row: &ReservationRo
 }
 
 /// The time of the entry that first made the reservation wait, if the history goes back that far.
-fn waiting_since<L: Ledger>(ledger: &TermLedger<L>, id: &StatefulSetId) -> Option<Millis> {
+fn waiting_since(ledger: &TermLedger, id: &StatefulSetId) -> Option<Millis> {
     let since = ledger.read(|rows| Some(rows.tables().reservations().get(id)?.waiting.as_ref()?.0))?;
     ledger.changes(since.saturating_sub(1), 1).ok()?.first().map(|change| change.at)
 }

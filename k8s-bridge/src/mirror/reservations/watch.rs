@@ -18,12 +18,11 @@ use super::cache::Views;
 use super::requests;
 use super::view::View;
 use super::writer::Reservations;
-use crate::ledger::Ledger;
 
 const PAGE_SIZE: u32 = 500;
 const CRD_MISSING_MESSAGE: &str = "the Reservation CRD is not installed; apply deploy/crds/holdfast.dev";
 
-impl<L: Ledger> Reservations<L> {
+impl Reservations {
     /// Watches Reservations until the future is dropped.
     pub(super) async fn run_watch(&self) {
         let absence_check = AbsenceCheck::Discovery(requests::resource());

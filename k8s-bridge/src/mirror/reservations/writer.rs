@@ -13,7 +13,6 @@ use super::requests;
 use super::view::View;
 use super::wanted::{DesiredReservation, ListingUnknown, Owner, build_desired_reservation};
 use crate::events::feedback::Feedback;
-use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::mirror::requests::Failure;
 use crate::requests::RateLimit;
@@ -23,8 +22,8 @@ use crate::watch::{Objects, WorkQueues};
 const RATE: u64 = 50;
 
 /// Keeps a Reservation for each StatefulSet that has one, during one leader session.
-pub struct Reservations<L> {
-    pub(super) ledger: TermLedger<L>,
+pub struct Reservations {
+    pub(super) ledger: TermLedger,
     pub(super) objects: Arc<Objects>,
     pub(super) queues: Arc<WorkQueues>,
     pub(super) feedback: Arc<Feedback>,
@@ -32,13 +31,13 @@ pub struct Reservations<L> {
     rate_limit: RateLimit,
 }
 
-impl<L: Ledger> Reservations<L> {
+impl Reservations {
     pub fn new(
-        ledger: TermLedger<L>,
+        ledger: TermLedger,
         objects: Arc<Objects>,
         queues: Arc<WorkQueues>,
         feedback: Arc<Feedback>,
-    ) -> Reservations<L> {
+    ) -> Reservations {
         let (reservation_cache, rate_limit) = (Arc::default(), RateLimit::new(RATE, RATE));
         Reservations { ledger, objects, queues, feedback, reservation_cache, rate_limit }
     }

@@ -20,6 +20,7 @@ use crate::events::feedback::Feedback;
 use crate::events::{self, Recorder};
 use crate::gateway::{GatewayStatus, GatewayView};
 use crate::in_memory::InMemory;
+use crate::ledger::any_ledger::AnyLedger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::mirror::{Context, Feed, Standalone, Writers};
 use crate::watch::{Objects, WorkQueues};
@@ -39,7 +40,7 @@ pub struct Fixture {
     pub pace_tenants: bool,
     objects: Arc<Objects>,
     /// Made before the first entry, so that the feed reads all changes.
-    term_ledger: TermLedger<InMemory>,
+    term_ledger: TermLedger,
     made: watch::Receiver<Vec<Made>>,
     tasks: JoinSet<()>,
 }
@@ -55,7 +56,7 @@ impl Fixture {
         let mut tasks = JoinSet::new();
         tasks.spawn(events::write(events, objects.clone(), report.clone()));
         let feedback = Arc::new(Feedback::new(recorder, report));
-        let term_ledger = TermLedger::new(ledger.clone(), 1, CLUSTER);
+        let term_ledger = TermLedger::new(AnyLedger::new(ledger.clone()), 1, CLUSTER);
         let (queues, made, status_rate) = (Arc::default(), api.made(), 512 << 10);
         let (gateway, pace_tenants) = (Arc::default(), false);
         Fixture { api, ledger, queues, feedback, gateway, status_rate, pace_tenants, objects, term_ledger, made, tasks }
@@ -68,7 +69,7 @@ impl Fixture {
     /// Ends what runs, and starts the mirror of this term in a Raft cluster whose agents realise Egresses.
     pub fn start_with_gateway(&mut self, term: u64) -> Arc<GatewayStatus> {
         self.tasks.abort_all();
-        self.term_ledger = TermLedger::new(self.ledger.clone(), term, CLUSTER);
+        self.term_ledger = TermLedger::new(AnyLedger::new(self.ledger.clone()), term, CLUSTER);
         let findings = Arc::new(GatewayStatus::new(self.objects.clone(), self.queues.clone()));
         self.tasks.spawn(findings.clone().watch_gateway(self.gateway.clone(), term));
         self.start_mirror(Some(&findings));

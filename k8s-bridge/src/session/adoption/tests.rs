@@ -19,6 +19,7 @@ use crate::events::Recorder;
 use crate::events::feedback::Feedback;
 use crate::in_memory::{InMemory, to_cached};
 use crate::ledger::Ledger;
+use crate::ledger::any_ledger::AnyLedger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::reconcile::{Readiness, Reconciler, Services};
 use crate::watch::{Objects, SyncState};
@@ -43,7 +44,7 @@ async fn adopt(ledger: &InMemory, listed: &[Listed]) -> Result<(), String> {
     for kind in [Kind::IpamClaim, Kind::CiliumPolicy] {
         objects.cache.set_sync_state(kind, SyncState::Missing);
     }
-    let (ledger, report) = (TermLedger::new(ledger.clone(), 1, "c"), Arc::new(Report::default()));
+    let (ledger, report) = (TermLedger::new(AnyLedger::new(ledger.clone()), 1, "c"), Arc::new(Report::default()));
     let (recorder, _events) = Recorder::new(report.clone());
     let feedback = Arc::new(Feedback::new(recorder, report.clone()));
     let services = Services::new(ledger.clone(), objects.client.clone(), report.clone());
