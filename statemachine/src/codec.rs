@@ -330,7 +330,7 @@ mod tests {
     #[test]
     fn an_oversized_value_is_not_encoded() {
         let mut bytes = vec![1, 2];
-        let long = vec![0u8; PAYLOAD_BYTES_MAX];
+        let long = "x".repeat(PAYLOAD_BYTES_MAX);
         assert!(matches!(encode_into(Kind::Row, &long, &mut bytes), Err(CodecError::Unwritable { .. })));
         assert_eq!(bytes, [1, 2]);
     }

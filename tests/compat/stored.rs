@@ -136,32 +136,40 @@ fn an_archive_is_restored() {
 }
 
 /// After a reboot and without a controller, only the journal knows the addresses of the Node's Pods.
-#[tokio::test]
-async fn an_agent_answers_from_its_journal() {
-    for stored in Stored::of_each_release() {
-        let mut agent = command();
-        agent.args(["agent", "--node-name=driven", "--endpoints", &free_addresses(1)[0], "--add-wait=5s"]);
-        agent.arg("--agent-dir").arg(stored.path("agent")).arg("--run-dir").arg(stored.path("run"));
-        let _agent = Process::start(&mut agent);
-        let attachments = stored.answers["node attachments driven"]["items"].as_array().expect("a list");
-        assert!(!attachments.is_empty());
-        for (number, attachment) in attachments.iter().enumerate() {
-            let (namespace, name) = attachment["pod"].as_str().and_then(|it| it.split_once('/')).expect("a Pod");
-            // This is also the request that the release's plugin sends.
-            let add = json!({
-                "id": format!("rebooted{number}:eth0"),
-                "pod": {"namespace": namespace, "name": name, "uid": attachment["podUid"]},
-                "network": attachment["network"],
-                "netns": "",
-                "pools": [],
-                "requested": [],
-            });
-            let connect = async || UnixStream::connect(stored.path("agent/add.sock")).ok();
-            let (mut socket, mut answer) = (eventually("the agent listens", connect).await, String::new());
-            writeln!(socket, "{add}").and_then(|()| socket.read_to_string(&mut answer)).expect("it answers");
-            let answer: Value = serde_json::from_str(&answer).expect("JSON");
-            let address = format!("{}/16", attachment["addresses"][0].as_str().expect("an address"));
-            assert_eq!(answer, json!({"Ok": [{"address": address, "gateway": "10.88.0.1"}]}));
+#[test]
+fn an_agent_answers_from_its_journal() {
+    // Each ADD first waits for the controller, so all releases are tried at once.
+    std::thread::scope(|scope| {
+        for stored in Stored::of_each_release() {
+            scope.spawn(move || expect_answers_from_journal(&stored));
         }
+    });
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn expect_answers_from_journal(stored: &Stored) {
+    let mut agent = command();
+    agent.args(["agent", "--node-name=driven", "--endpoints", &free_addresses(1)[0], "--add-wait=5s"]);
+    agent.arg("--agent-dir").arg(stored.path("agent")).arg("--run-dir").arg(stored.path("run"));
+    let _agent = Process::start(&mut agent);
+    let attachments = stored.answers["node attachments driven"]["items"].as_array().expect("a list");
+    assert!(!attachments.is_empty());
+    for (number, attachment) in attachments.iter().enumerate() {
+        let (namespace, name) = attachment["pod"].as_str().and_then(|it| it.split_once('/')).expect("a Pod");
+        // This is also the request that the release's plugin sends.
+        let add = json!({
+            "id": format!("rebooted{number}:eth0"),
+            "pod": {"namespace": namespace, "name": name, "uid": attachment["podUid"]},
+            "network": attachment["network"],
+            "netns": "",
+            "pools": [],
+            "requested": [],
+        });
+        let connect = async || UnixStream::connect(stored.path("agent/add.sock")).ok();
+        let (mut socket, mut answer) = (eventually("the agent listens", connect).await, String::new());
+        writeln!(socket, "{add}").and_then(|()| socket.read_to_string(&mut answer)).expect("it answers");
+        let answer: Value = serde_json::from_str(&answer).expect("JSON");
+        let address = format!("{}/16", attachment["addresses"][0].as_str().expect("an address"));
+        assert_eq!(answer, json!({"Ok": [{"address": address, "gateway": "10.88.0.1"}]}));
     }
 }

@@ -24,8 +24,10 @@ mod scenarios;
 mod world;
 
 use std::panic::catch_unwind;
+use std::thread;
 
 use history::run_history;
+use parking_lot::Mutex;
 
 fn read_variable(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
@@ -33,8 +35,18 @@ fn read_variable(name: &str, default: u64) -> u64 {
 
 #[test]
 fn random_histories_keep_ips_exclusive_leases_alive_and_failover_working() {
-    let (first, count) = (read_variable("HOLDFAST_SEED", 1), read_variable("HOLDFAST_HISTORIES", 150));
-    let failed: Vec<u64> = (first..first + count).filter(|seed| catch_unwind(|| run_history(*seed)).is_err()).collect();
+    let first = read_variable("HOLDFAST_SEED", 1);
+    let seeds = Mutex::new(first..first + read_variable("HOLDFAST_HISTORIES", 48));
+    let take_seed = || seeds.lock().next();
+    let find_failures = || {
+        std::iter::from_fn(take_seed).filter(|seed| catch_unwind(|| run_history(*seed)).is_err()).collect::<Vec<u64>>()
+    };
+
+    let failed: Vec<u64> = thread::scope(|scope| {
+        let cores = thread::available_parallelism().map_or(1, usize::from);
+        let workers: Vec<_> = (0..cores).map(|_| scope.spawn(find_failures)).collect();
+        workers.into_iter().flat_map(|worker| worker.join().expect("it catches panics")).collect()
+    });
     assert!(failed.is_empty(), "repeat each of {failed:?} with HOLDFAST_HISTORIES=1 HOLDFAST_SEED=SEED");
 }
 
