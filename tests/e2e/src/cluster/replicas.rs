@@ -121,7 +121,7 @@ impl Fixture for Replicas {
 }
 
 /// A directory with a copy of `deploy`, in which the replicas have the election timeouts of the tests.
-fn checkout() -> TempDir {
+pub fn checkout() -> TempDir {
     let root = tempfile::tempdir().expect("a temporary directory");
     run(Command::new("cp").arg("-a").arg(Path::new(ROOT).join("deploy")).arg(root.path())).expect(0);
     for file in ["group/statefulset.yaml", "chart/files/group/statefulset.yaml"] {

@@ -1,7 +1,7 @@
 //! StatefulSets and IPPools: the cases of Antrea's own tests, and what the ledger does beyond them.
 
 use holdfast_e2e::fake_kubelet::{Addresses, Kubelet};
-use holdfast_e2e::harness::{Harness, Kind, cidr, entries, pool, range, run_of, set};
+use holdfast_e2e::harness::{Harness, Kind, cidr, entries, node, pool, range, run_of, set};
 use serde_json::{Value, json};
 
 /// A harness with kubelets that give Pods their reserved addresses.
@@ -380,5 +380,23 @@ async fn pools_that_are_created_changed_and_deleted() {
     harness.api.delete(Kind::Pod, &space, "web-0").await;
     harness.runs(&space, "web", 0..4).await;
     harness.quiescent().await;
+    harness.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_block_skips_node_ips_and_excluded_ips() {
+    let (harness, _kubelet) = harness().await;
+    let space = harness.namespace("withheld").await;
+    let mut inside = node("inside");
+    inside["status"]["addresses"] = json!([{"type": "InternalIP", "address": "10.2.2.101"}]);
+    harness.api.create(Kind::Node, &inside).await;
+    let mut lan = pool_to("lan", 105);
+    lan["metadata"]["annotations"] = json!({"holdfast.dev/exclude": "10.2.2.103"});
+    harness.api.create(Kind::IpPool, &lan).await;
+    harness.seen().await;
+
+    // Each lower pair has one of the two.
+    harness.api.create(Kind::StatefulSet, &set(&space, "db", 2, "lan")).await;
+    harness.holds("lan", (&space, "db"), 0, &run_of("10.2.2.104", 2)).await;
     harness.end().await;
 }

@@ -1,16 +1,17 @@
-//! Exhaustion of queues, disk space and file descriptors.
+//! Exhaustion of queues, an entry's budget, disk space and file descriptors.
 
 use std::net::Ipv4Addr;
 use std::os::unix::fs::PermissionsExt;
+use std::time::Duration;
 
 use futures::future::join_all;
 use holdfast_api::v1::command::Action;
-use holdfast_api::v1::{Drain, PutNode, SnapshotRequest, StatusRequest};
+use holdfast_api::v1::{Drain, PutNode, Reference, Reserve, ReserveSpec, SnapshotRequest, StatusRequest, WatchRequest};
 use holdfast_api::{Client, ClientError};
 use holdfast_e2e::disk::Disk;
 use holdfast_e2e::fault_cluster::FaultCluster;
 use holdfast_test_support::eventually;
-use holdfast_test_support::requests::{grant, holder, large_node, only, propose, put_pool, release};
+use holdfast_test_support::requests::{grant, holder, large_node, named, only, propose, put_pool, release};
 use rustix::process::Signal;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpSocket, TcpStream};
@@ -217,5 +218,45 @@ async fn connections_do_not_use_up_the_open_files() {
     .await;
     assert!(group.runs(0));
     drop(all);
+    group.assert_equal_digests().await;
+}
+
+/// No client repeats the command: the work that is left is in the ledger.
+#[tokio::test]
+async fn the_next_leader_continues_a_large_reservation() {
+    const REPLICAS: u32 = 1000;
+    const BUDGET: usize = 2;
+    let mut group = FaultCluster::formed(3, &[]).await;
+    group.client().propose_repeatedly(propose([put_pool("pods", "10.0.0.0/16")])).await.expect("a quorum");
+    group.holdfast(&["settings", "set", "--entry-changes", &BUDGET.to_string()]).await.expect(0);
+    let spec = ReserveSpec {
+        replicas: REPLICAS,
+        pools: vec!["pods".to_owned()],
+        contiguity: "required".to_owned(),
+        when_scaled: "retain".to_owned(),
+        when_deleted: "release".to_owned(),
+        ..ReserveSpec::default()
+    };
+    let id = Reference { namespace: "shop".to_owned(), ..named("StatefulSet", "db") };
+    let reserve = Action::Reserve(Reserve { id: Some(id), uid: "uid".to_owned(), spec: Some(spec) });
+
+    let leader = group.leader().await;
+    only(group.client().propose(propose([reserve])).await.expect("a quorum")).expect("there is room");
+    group.kill(leader);
+    let survivors = join_all([1, 2].map(|offset| group.status((leader + offset) % 3))).await;
+    let killed_at = survivors.into_iter().map(|status| status.expect("it runs").last_log_index).max().expect("two");
+
+    let mut watch = group.client().watch(WatchRequest { after_revision: Some(0), ..WatchRequest::default() });
+    let mut grants = Vec::new();
+    while grants.len() < REPLICAS as usize {
+        let next = tokio::time::timeout(Duration::from_mins(1), watch.next()).await.expect("the work continues");
+        grants.extend(next.expect("two replicas run").changes.into_iter().filter(|change| change.event == "Granted"));
+    }
+    assert!(grants.iter().any(|grant| grant.index > killed_at), "the first leader has done all the work");
+    assert_eq!(grants.chunk_by(|a, b| a.index == b.index).map(<[_]>::len).max(), Some(BUDGET));
+    let ips: Vec<Ipv4Addr> = grants.iter().map(|grant| grant.address().parse().expect("an IP")).collect();
+    assert!(ips.is_sorted_by(|a, b| a.to_bits() + 1 == b.to_bits()), "not one block: {ips:?}");
+
+    group.start(leader);
     group.assert_equal_digests().await;
 }

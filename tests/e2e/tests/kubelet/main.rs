@@ -8,6 +8,7 @@ mod load;
 mod multus;
 mod node_checks;
 mod pods;
+mod readme;
 mod restore;
 mod virtual_machines;
 mod wait;
@@ -20,6 +21,7 @@ fn main() -> ExitCode {
     lan::main(vec![
         Suite::new("pods", pods::CASES),
         Suite::new("deployment", deployment::CASES),
+        Suite::new("readme", readme::CASES),
         Suite::new("cni", cni::CASES),
         Suite::new("ipv6", ipv6::CASES),
     ])
