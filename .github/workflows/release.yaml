@@ -13,6 +13,11 @@ env:
   REGISTRY: ${{ vars.REGISTRY }}
 
 jobs:
+  full:
+    uses: ./.github/workflows/xtask.yaml
+    with:
+      task: ci --full
+
   dist:
     strategy:
       matrix:
@@ -47,7 +52,7 @@ jobs:
           if-no-files-found: error
 
   publish:
-    needs: dist
+    needs: [dist, full]
     runs-on: ubuntu-24.04
     permissions:
       contents: write

@@ -25,7 +25,16 @@ jobs:
         with:
           path: ~/.cache/holdfast/tools
           # Each task installs only the tools that it needs, so each has a cache of its own.
-          key: tools-${{ runner.arch }}-${{ inputs.task }}-${{ hashFiles('xtask/src/tools.rs', 'xtask/go/go.*', 'rust-toolchain.toml') }}
+          key: tools-${{ runner.arch }}-${{ inputs.task }}-${{ hashFiles('xtask/src/tools.rs', 'xtask/src/releases.rs', 'xtask/go/go.*', 'rust-toolchain.toml') }}
+      - name: Unpack Debian's kernels, which the runner's apt does not have
+        if: contains(inputs.task, '--full')
+        run: |
+          mkdir -p ~/.cache/holdfast/tools
+          docker run --rm --volume "$PWD/tests/e2e/vm:/vm:ro" --volume "$HOME/.cache/holdfast/tools:/tools" debian:12 sh -ec '
+              apt-get update --quiet
+              apt-get install --yes --quiet kmod xz-utils
+              /vm/unpack linux-image-amd64 /tools/linux-image-amd64
+              /vm/unpack linux-image-6.12-amd64 /tools/linux-image-6.12-amd64'
       - name: cargo xtask ${{ inputs.task }}
         env:
           TASK: ${{ inputs.task }}

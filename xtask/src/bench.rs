@@ -83,8 +83,3 @@ impl Bench {
         Ok(cmd!(sh, "cargo bench --workspace --locked --bench {name} -- {quick...} {args...}").run()?)
     }
 }
-
-/// Runs every step of `fleet` with 20 agents on the debug build. Its figures are not checked.
-pub fn smoke_test_fleet(sh: &Shell) -> Result<()> {
-    Ok(cmd!(sh, "cargo test --workspace --locked --bench fleet -- --quick --alone --nodes 20").run()?)
-}

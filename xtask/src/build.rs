@@ -1,7 +1,7 @@
 //! Builds the binaries and the image that the test tiers run.
 //!
-//! Every build here names the whole workspace. So dependencies have the features of `cargo test --workspace`, and are
-//! compiled once for each profile.
+//! Every build here but the static one names the whole workspace. So dependencies have the features of
+//! `cargo test --workspace`, and are compiled once for each profile.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::os::unix::process::CommandExt;
@@ -62,6 +62,26 @@ pub fn build_release(sh: &Shell, binaries: &[&str], benchmarks: &[&str]) -> Resu
 /// Builds the image of a binary, as `holdfast.tar` beside it.
 pub fn build_image(sh: &Shell, binary: &Path) -> Result<()> {
     Ok(cmd!(sh, "deploy/image {binary}").arg(binary.with_file_name("holdfast.tar")).run()?)
+}
+
+/// Builds the image of the binary under test. The debug build gets plugins that are not optimised either.
+pub fn build_test_image(sh: &Shell) -> Result<()> {
+    let sh = &sh.clone();
+    let binary = PathBuf::from(sh.var("HOLDFAST_TEST_BINARY")?);
+    if binary.starts_with(profile_dir("debug")) {
+        sh.set_var("HOLDFAST_PLUGINS", build_static_plugins(sh, &target_dir())?);
+    }
+    build_image(sh, &binary)
+}
+
+/// Builds statically linked CNI plugins with the dev profile, and returns their directory below cargo's `target_dir`.
+pub fn build_static_plugins(sh: &Shell, target_dir: &Path) -> Result<PathBuf> {
+    // With `--target`, the flags do not apply to procedural macros, which cannot be static.
+    let host = cmd!(sh, "rustc --print host-tuple").read()?;
+    cmd!(sh, "cargo build --locked --target {host} --package holdfast-cni --package holdfast-announce")
+        .env("CARGO_ENCODED_RUSTFLAGS", "-Ctarget-feature=+crt-static\x1f-Cstrip=symbols")
+        .run()?;
+    Ok(target_dir.join(host).join("debug"))
 }
 
 /// Whether `cargo run` sets this variable to describe the package that it runs.

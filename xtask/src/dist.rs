@@ -12,15 +12,22 @@ use crate::tools::{self, Tool};
 use crate::version::VERSION;
 
 const BINARIES: [&str; 3] = ["holdfast", "holdfast-ipam", "holdfast-announce"];
+const REPOSITORY: &str = "holdfast";
 
 #[derive(Args)]
 pub struct Dist {
     /// The image that the packaged chart installs, as REPOSITORY without a tag
-    #[arg(long, value_name = "REPOSITORY", default_value = "holdfast")]
+    #[arg(long, value_name = "REPOSITORY", default_value = REPOSITORY)]
     repository: String,
     /// Package the static binaries in this directory instead of building them
     #[arg(long, value_name = "DIR")]
     binaries: Option<PathBuf>,
+}
+
+impl Default for Dist {
+    fn default() -> Dist {
+        Dist { repository: REPOSITORY.to_owned(), binaries: None }
+    }
 }
 
 /// The output directory.

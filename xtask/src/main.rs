@@ -9,12 +9,14 @@ mod fuzz;
 mod links;
 mod lint;
 mod prerequisites;
+mod released_crates;
+mod releases;
 mod screenshot;
+mod seed;
 mod tiers;
 mod tools;
 mod version;
 
-use std::hash::{BuildHasher, RandomState};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -24,10 +26,6 @@ use xshell::{Shell, cmd};
 
 use tools::Tool;
 
-/// How many seeds the simulation tier runs. The first tier runs three.
-const SEEDS: u32 = 100;
-/// How many cases the simulation tier tries for each property of the ledger.
-const CASES: u32 = 256;
 /// How many seconds the outage of the Egress soak lasts.
 const OUTAGE: &str = "600";
 
@@ -57,7 +55,7 @@ enum Task {
     /// Test tier: the Raft simulation's scenarios and many seeds, and more cases against the ledger's model
     Simulation {
         /// How many seeds to run, from `HOLDFAST_SEED` on
-        #[arg(long, default_value_t = SEEDS)]
+        #[arg(long, default_value_t = tiers::SEEDS)]
         seeds: u32,
         #[command(flatten)]
         test: TestArgs,
@@ -65,15 +63,21 @@ enum Task {
     /// Run the randomized tests for hours: more seeds, more faults, longer outages
     Soak {
         /// Only this tier [default: all]
-        #[arg(value_parser = tiers::ALL.map(|tier| tier.name))]
+        #[arg(value_parser = tiers::SOAKED.map(|tier| tier.name))]
         tier: Option<String>,
         #[command(flatten)]
         test: TestArgs,
     },
     /// Fuzz the parsers with cargo-fuzz
     Fuzz(fuzz::Fuzz),
-    /// Run the lints and all test tiers, without the upgrade tests that build the releases
-    Ci,
+    /// Run the lints, `cargo test --workspace` and the main system tests, or with --full all tests
+    Ci(ci::Ci),
+    /// Type-check the crates of a release against today's libraries
+    ReleasedCrates {
+        /// The release
+        #[arg(default_value = releases::LAST)]
+        commit: String,
+    },
     /// Run rustfmt, clippy, rustdoc, cargo-deny, shellcheck, actionlint, and check links, versions and the chart's files
     Lint,
     /// Install the pinned tools into the cache. Other tasks install what they need on demand
@@ -122,8 +126,7 @@ fn main() -> ExitCode {
 
 fn run() -> Result<()> {
     let Some(task) = Xtask::parse().task else { return Ok(Xtask::command().print_help()?) };
-    let sh = &Shell::new()?;
-    sh.change_dir(Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("xtask is in the workspace"));
+    let sh = &open_checkout()?;
     // `cargo run` has set these for xtask. Some build scripts watch them, and would run again.
     let cargo_variables = std::env::vars().map(|(name, _)| name).filter(|name| build::is_cargo_run_variable(name));
     let cargo_variables: Vec<String> = cargo_variables.collect();
@@ -135,9 +138,6 @@ fn run() -> Result<()> {
     if let Some(library) = prerequisites::find_libfaketime() {
         sh.set_var("HOLDFAST_FAKETIME", library);
     }
-    sh.set_var("HOLDFAST_SCHEDULES", SEEDS.to_string());
-    sh.set_var("HOLDFAST_HISTORIES", "10000");
-    sh.set_var("PROPTEST_CASES", sh.var_os("PROPTEST_CASES").unwrap_or_else(|| CASES.to_string().into()));
     match task {
         Task::Faults(it) => tiers::FAULTS.run(sh, &it.args),
         Task::Apiserver(it) => tiers::APISERVER.run(sh, &it.args),
@@ -145,22 +145,18 @@ fn run() -> Result<()> {
         Task::Kernel(it) => tiers::KERNEL.run(sh, &it.args),
         Task::Kubelet(it) => tiers::KUBELET.run(sh, &it.args),
         Task::Upgrade(it) => tiers::UPGRADE.run(sh, &it.args),
-        Task::Registry(it) => {
-            let artifacts = dist::artifacts_dir();
-            ensure!(artifacts.exists(), "{} is missing: run `cargo xtask dist` first", artifacts.display());
-            sh.set_var("HOLDFAST_ARTIFACTS", artifacts);
-            tiers::REGISTRY.run(sh, &it.args)
-        }
+        Task::Registry(it) => tiers::REGISTRY.run(sh, &it.args),
         Task::Simulation { seeds, test } => {
             sh.set_var("HOLDFAST_SCHEDULES", seeds.to_string());
             tiers::SIMULATION.run(sh, &test.args)
         }
         Task::Soak { tier, test } => soak(sh, tier.as_deref(), &test.args),
         Task::Fuzz(it) => it.run(sh),
-        Task::Ci => ci::run(sh),
+        Task::Ci(it) => it.run(sh),
+        Task::ReleasedCrates { commit } => released_crates::check(sh, &commit),
         Task::Lint => lint::run(sh),
         Task::Tools { tools } => tools::install(sh, if tools.is_empty() { Tool::all() } else { &tools }),
-        Task::Packages => prerequisites::install_packages(sh),
+        Task::Packages => prerequisites::install(sh, &prerequisites::INSTALLABLE),
         Task::Generate => generate(sh),
         Task::Screenshot => screenshot::run(sh),
         Task::Record { directory } => record_release(sh, &directory),
@@ -178,17 +174,24 @@ fn run() -> Result<()> {
     }
 }
 
+/// Returns a shell in the workspace's root.
+fn open_checkout() -> Result<Shell> {
+    let sh = Shell::new()?;
+    sh.change_dir(Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("xtask is in the workspace"));
+    Ok(sh)
+}
+
 fn soak(sh: &Shell, only: Option<&str>, args: &[String]) -> Result<()> {
     sh.set_var("HOLDFAST_SOAK", "1");
     sh.set_var("HOLDFAST_SCHEDULES", "1000");
+    sh.set_var("HOLDFAST_HISTORIES", "10000");
     sh.set_var("PROPTEST_CASES", "2000");
     sh.set_var("HOLDFAST_OUTAGE", OUTAGE);
-    // The simulation counts up from this seed, so it must be far from overflow.
-    let seed = sh.var("HOLDFAST_SEED").unwrap_or_else(|_| (RandomState::new().hash_one(()) >> 32).to_string());
-    println!("HOLDFAST_SEED={seed}");
-    sh.set_var("HOLDFAST_SEED", seed);
+    sh.set_var("HOLDFAST_KERNEL_PACKAGE", tiers::LINUX_6_12);
+    seed::export(sh, seed::read_requested(sh)?.unwrap_or_else(seed::generate));
+
     let mut has_run = false;
-    for tier in tiers::ALL.iter().filter(|tier| only.is_none_or(|name| name == tier.name)) {
+    for tier in tiers::SOAKED.iter().filter(|tier| only.is_none_or(|name| name == tier.name)) {
         tier.prepare(sh)?;
         if args.is_empty() {
             // The long outage is a case of the Egress tier, and must not drop out of the soak unnoticed.

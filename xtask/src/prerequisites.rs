@@ -1,5 +1,6 @@
 //! Host prerequisites of the test tiers. If one is missing, a tier fails before it builds anything.
 
+use std::collections::BTreeSet;
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -36,8 +37,8 @@ pub const QEMU: Prerequisite = Program("qemu-system-x86_64", "qemu-system-x86");
 pub const READELF: Prerequisite = Program("readelf", "binutils");
 pub const RUNC: Prerequisite = Program("runc", "runc");
 pub const XZ: Prerequisite = Program("xz", "xz-utils");
-const PACKAGED: [Prerequisite; 14] =
-    [BIRD, BUILDAH, FRR, IP, IPTABLES, JQ, MKFS, NFT, PKILL, QEMU, READELF, RUNC, XZ, Faketime];
+pub const INSTALLABLE: [Prerequisite; 15] =
+    [BIRD, BUILDAH, FRR, IP, IPTABLES, JQ, MKFS, NFT, PKILL, QEMU, READELF, RUNC, XZ, Faketime, BridgeNetfilter];
 
 impl Prerequisite {
     fn is_met(self) -> bool {
@@ -90,9 +91,10 @@ pub fn check(prerequisites: &[Prerequisite]) -> Result<()> {
     Ok(())
 }
 
-/// Installs the missing packages of all tiers, and loads their kernel module.
-pub fn install_packages(sh: &Shell) -> Result<()> {
-    let missing: Vec<&str> = PACKAGED.iter().filter(|it| !it.is_met()).filter_map(|it| it.package()).collect();
+/// Installs the missing packages of these prerequisites, and loads their kernel module.
+pub fn install(sh: &Shell, prerequisites: &[Prerequisite]) -> Result<()> {
+    let missing: BTreeSet<&str> =
+        prerequisites.iter().filter(|it| !it.is_met()).filter_map(|it| it.package()).collect();
     if !missing.is_empty() {
         cmd!(sh, "apt-get update --quiet").run()?;
         let install = cmd!(sh, "apt-get install --yes --quiet --no-install-recommends").args(&missing);
@@ -104,7 +106,7 @@ pub fn install_packages(sh: &Shell) -> Result<()> {
             }
         }
     }
-    if !BridgeNetfilter.is_met() {
+    if prerequisites.iter().any(|it| matches!(it, BridgeNetfilter) && !it.is_met()) {
         cmd!(sh, "modprobe br_netfilter").run()?;
     }
     Ok(())

@@ -1,29 +1,36 @@
 //! The test tiers beyond `cargo test --workspace`, and what each needs.
 
-use std::path::Path;
-
 use anyhow::{Result, ensure};
 use xshell::{Cmd, Shell, cmd};
 
-use crate::build;
 use crate::prerequisites::Prerequisite::{self, BridgeNetfilter, Faketime, Root};
 use crate::prerequisites::{self, BIRD, BUILDAH, FRR, IP, IPTABLES, JQ, MKFS, NFT, PKILL, QEMU, READELF, RUNC, XZ};
 use crate::tools::{self, Tool};
+use crate::{build, dist};
+
+/// The packages of Debian's kernels. `HOLDFAST_KERNEL_PACKAGE` chooses the one that the kernel tier boots.
+pub const LINUX_6_1: &str = "linux-image-amd64";
+pub const LINUX_6_12: &str = "linux-image-6.12-amd64";
+/// How many seeds of Raft's simulation its tier runs. The first tier runs three.
+pub const SEEDS: u32 = 100;
 
 /// Test targets with the same prerequisites.
 pub struct Tier {
     pub name: &'static str,
     /// The arguments by which `cargo test` selects its tests.
-    selection: &'static str,
+    pub selection: &'static str,
+    /// The files and folders that no other tier uses.
+    pub sources: &'static [&'static str],
     pub prerequisites: &'static [Prerequisite],
     pub tools: &'static [Tool],
-    /// Builds what the tests run besides the usual binaries.
+    /// Builds what the tests run besides the usual binaries, and sets their variables.
     build: fn(&Shell) -> Result<()>,
 }
 
 pub const FAULTS: Tier = Tier {
     name: "faults",
     selection: "--test faults",
+    sources: &["tests/e2e/tests/faults"],
     prerequisites: &[Root, Faketime, MKFS],
     tools: &[Tool::Rclone],
     build: |_| Ok(()),
@@ -32,6 +39,7 @@ pub const FAULTS: Tier = Tier {
 pub const APISERVER: Tier = Tier {
     name: "apiserver",
     selection: "--test apiserver",
+    sources: &["tests/e2e/tests/apiserver"],
     prerequisites: &[Faketime],
     tools: &[Tool::Kubernetes, Tool::Helm4, Tool::OldestHelm, Tool::Etcd, Tool::Promtool, Tool::DebianPlugins],
     build: |_| Ok(()),
@@ -40,6 +48,7 @@ pub const APISERVER: Tier = Tier {
 pub const EGRESS: Tier = Tier {
     name: "egress",
     selection: "--test egress",
+    sources: &["tests/e2e/tests/egress"],
     prerequisites: &[Root, BridgeNetfilter, Faketime, BIRD, FRR, IP, IPTABLES, NFT],
     tools: &[Tool::Kubernetes, Tool::Etcd],
     build: |_| Ok(()),
@@ -48,11 +57,12 @@ pub const EGRESS: Tier = Tier {
 pub const KERNEL: Tier = Tier {
     name: "kernel",
     selection: "--test kernel",
+    sources: &["tests/e2e/tests/kernel", "tests/e2e/vm"],
     prerequisites: &[Root, BridgeNetfilter, IP, NFT, PKILL, QEMU, XZ],
     tools: &[Tool::Kubernetes, Tool::Etcd],
     build: |sh| {
-        let package = if sh.var_os("HOLDFAST_SOAK").is_some() { "linux-image-6.12-amd64" } else { "linux-image-amd64" };
-        let directory = tools::cache_dir()?.join(package);
+        let package = sh.var("HOLDFAST_KERNEL_PACKAGE").unwrap_or_else(|_| LINUX_6_1.to_owned());
+        let directory = tools::cache_dir()?.join(&package);
         sh.set_var("HOLDFAST_KERNEL", &directory);
         Ok(cmd!(sh, "tests/e2e/vm/unpack {package} {directory}").run()?)
     },
@@ -61,44 +71,82 @@ pub const KERNEL: Tier = Tier {
 pub const KUBELET: Tier = Tier {
     name: "kubelet",
     selection: "--test kubelet",
+    sources: &["tests/e2e/tests/kubelet"],
     prerequisites: &[Root, BridgeNetfilter, IP, IPTABLES, JQ, NFT, PKILL, READELF, RUNC],
     tools: &[Tool::Kubernetes, Tool::Helm4, Tool::Etcd, Tool::Containerd, Tool::DebianPlugins, Tool::Rclone],
-    build: |sh| build::build_image(sh, Path::new(&sh.var("HOLDFAST_TEST_BINARY")?)),
+    build: build::build_test_image,
 };
 
-/// Tests the release artifacts. They are slow to build, so this tier is not in [`ALL`] or `ci`.
+/// Tests the release artifacts.
 pub const REGISTRY: Tier = Tier {
     name: "registry",
     selection: "--test registry",
+    sources: &["tests/e2e/tests/registry.rs"],
     prerequisites: &[Root, BridgeNetfilter, BUILDAH, IP, IPTABLES, NFT, READELF, RUNC],
     tools: &[Tool::Kubernetes, Tool::Etcd, Tool::Containerd, Tool::Registry],
-    ..KUBELET
+    build: |sh| {
+        let artifacts = dist::artifacts_dir();
+        ensure!(artifacts.exists(), "{} is missing: run `cargo xtask dist` first", artifacts.display());
+        sh.set_var("HOLDFAST_ARTIFACTS", artifacts);
+        // Only here does `deploy/image` build the plugins itself.
+        build::build_image(sh, sh.var("HOLDFAST_TEST_BINARY")?.as_ref())
+    },
 };
 
 pub const UPGRADE: Tier = Tier {
     name: "upgrade",
     selection: "--test upgrade --test upgrade_agents --test upgrade_chart",
+    sources: &["tests/e2e/tests/upgrade", "tests/e2e/tests/upgrade_agents", "tests/e2e/tests/upgrade_chart.rs"],
     prerequisites: KUBELET.prerequisites,
-    tools: &[Tool::Kubernetes, Tool::Helm4, Tool::Etcd, Tool::Containerd, Tool::DebianPlugins, Tool::Released],
-    build: |sh| build::build_next_release(sh).and_then(|()| (KUBELET.build)(sh)),
+    tools: &[
+        Tool::Kubernetes,
+        Tool::Helm4,
+        Tool::Etcd,
+        Tool::Containerd,
+        Tool::DebianPlugins,
+        Tool::LastRelease,
+        Tool::OlderReleases,
+    ],
+    build: |sh| build::build_next_release(sh).and_then(|()| build::build_test_image(sh)),
 };
 
-/// The upgrade tier as `ci` runs it. It leaves out the tests with the releases, whose builds take minutes.
-pub const UPGRADE_TO_NEXT: Tier =
-    Tier { selection: "--test upgrade", prerequisites: &[], tools: &[], build: build::build_next_release, ..UPGRADE };
+/// The part of the upgrade tier that needs only the last release's binary.
+pub const UPGRADE_FROM_LAST: Tier = Tier {
+    selection: "--test upgrade",
+    prerequisites: &[READELF],
+    tools: &[Tool::LastRelease],
+    build: |_| Ok(()),
+    ..UPGRADE
+};
 
 pub const SIMULATION: Tier = Tier {
     name: "simulation",
     selection: "--test simulation --test gateway --test ledger --features scenarios",
+    sources: &["tests/simulation", "statemachine/tests"],
+    prerequisites: &[],
+    tools: &[],
+    build: |sh| {
+        for (name, default) in [("HOLDFAST_SCHEDULES", SEEDS), ("HOLDFAST_HISTORIES", 1000), ("PROPTEST_CASES", 256)] {
+            sh.set_var(name, sh.var(name).unwrap_or_else(|_| default.to_string()));
+        }
+        Ok(())
+    },
+};
+
+/// The benchmark of many agents, as a smoke test.
+pub const FLEET: Tier = Tier {
+    name: "fleet",
+    selection: "--bench fleet",
+    sources: &["benches"],
     prerequisites: &[],
     tools: &[],
     build: |_| Ok(()),
 };
 
-/// The simulation tier as `ci` runs it. The first tier has run the gateway's simulation and the ledger's model.
-pub const RAFT_SIMULATION: Tier = Tier { selection: "--test simulation --features scenarios", ..SIMULATION };
-
-pub const ALL: [Tier; 7] = [SIMULATION, FAULTS, APISERVER, EGRESS, KERNEL, KUBELET, UPGRADE];
+/// All tiers, in the order of the full run.
+pub const ALL: [&Tier; 9] = [&SIMULATION, &FLEET, &FAULTS, &APISERVER, &EGRESS, &KUBELET, &UPGRADE, &KERNEL, &REGISTRY];
+/// The tiers that `cargo xtask soak` runs.
+pub const SOAKED: [&Tier; 7] = [&SIMULATION, &FAULTS, &APISERVER, &EGRESS, &KERNEL, &KUBELET, &UPGRADE];
 
 impl Tier {
     /// Checks the prerequisites, installs the tools, and builds everything.
@@ -124,9 +172,14 @@ impl Tier {
 
     /// Whether the arguments select a test of a prepared tier. A test binary succeeds if they select none.
     pub fn has_match(&self, sh: &Shell, args: &[String]) -> Result<bool> {
+        Ok(!self.list_tests(sh, args)?.is_empty())
+    }
+
+    /// The names of a prepared tier's tests that the arguments select.
+    pub fn list_tests(&self, sh: &Shell, args: &[String]) -> Result<Vec<String>> {
         let args = args.iter().filter(|arg| *arg != "--list");
         let list = self.cargo_test(sh).args(["--", "--list"]).args(args).read()?;
-        Ok(list.lines().any(|line| line.ends_with(": test")))
+        Ok(list.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
     }
 
     /// Fails unless the arguments select a test of a prepared tier.

@@ -9,9 +9,8 @@ use clap::ValueEnum;
 use xshell::{Shell, cmd};
 
 use crate::prerequisites::which;
+use crate::releases;
 
-/// The commits of the releases, the last one first.
-pub const RELEASES: &str = "9183eb3 727ea03 9f02e8c";
 const WHEREABOUTS: &str = "github.com/k8snetworkplumbingwg/whereabouts@v0.9.2";
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -42,8 +41,11 @@ pub enum Tool {
     Whereabouts,
     /// cargo-fuzz, built with Cargo
     CargoFuzz,
-    /// The releases of Holdfast, built from this repository's history
-    Released,
+    /// The last release of Holdfast, built from this repository's history
+    LastRelease,
+    /// The releases before that one
+    #[value(alias = "released")]
+    OlderReleases,
 }
 
 impl Tool {
@@ -66,7 +68,8 @@ impl Tool {
             Tool::Linters => "cargo-deny=0.19.0 shellcheck=0.11.0 actionlint=1.7.12 lychee=0.23.0",
             Tool::Whereabouts => WHEREABOUTS,
             Tool::CargoFuzz => "cargo-fuzz@0.13.2",
-            Tool::Released => RELEASES,
+            Tool::LastRelease => releases::LAST,
+            Tool::OlderReleases => releases::OLDER,
         }
     }
 
@@ -112,7 +115,9 @@ impl Tool {
                 cmd!(sh, "cargo install --locked --debug --root {work}").arg(self.pin()).run()?;
                 Ok(fs::rename(work.join("bin/cargo-fuzz"), out.join("cargo-fuzz"))?)
             }
-            Tool::Released => RELEASES.split(' ').try_for_each(|commit| build_past_release(sh, commit, work, out)),
+            Tool::LastRelease | Tool::OlderReleases => {
+                self.pin().split(' ').try_for_each(|commit| releases::install(sh, commit, work, out))
+            }
         }
     }
 }
@@ -134,7 +139,7 @@ pub fn install(sh: &Shell, tools: &[Tool]) -> Result<()> {
     for tool in tools {
         let mut hasher = DefaultHasher::new();
         tool.pin().hash(&mut hasher);
-        if let Tool::Released = tool {
+        if let Tool::LastRelease | Tool::OlderReleases = tool {
             // This script packs their images.
             include_str!("../../deploy/image").hash(&mut hasher);
         }
@@ -210,32 +215,4 @@ fn build_whereabouts(sh: &Shell, out: &Path) -> Result<()> {
         }
     }
     go_build(sh, &module, &["./cmd"], &out.join("whereabouts"))
-}
-
-/// Makes the directory `released/COMMIT` with `holdfast`, its CNI plugin, its image and its `deploy`. Releases share the
-/// builds of dependencies.
-fn build_past_release(sh: &Shell, commit: &str, work: &Path, out: &Path) -> Result<()> {
-    let (archive, target) = (work.join("source.tar"), work.join("target"));
-    let exported = cmd!(sh, "git archive --output {archive} {commit}").run();
-    exported.context("this needs the repository's history: `git fetch --unshallow` completes a shallow clone")?;
-    let pack_image = sh.current_dir().join("deploy/image");
-    let _source = sh.push_dir(sh.create_dir(work.join(commit))?);
-    // With the times of the commit, an older release would look as if it were built already.
-    cmd!(sh, "tar --extract --touch --file {archive}").run()?;
-    let build = cmd!(sh, "cargo build --locked --target-dir {target} --package holdfast");
-    build.envs([("CARGO_PROFILE_DEV_DEBUG", "false"), ("CARGO_INCREMENTAL", "0")]).run()?;
-    let out = sh.create_dir(out.join("released").join(commit))?;
-    sh.copy_file(target.join("debug/holdfast"), &out)?;
-    // The image needs static plugins.
-    let host = cmd!(sh, "rustc --print host-tuple").read()?;
-    cmd!(sh, "cargo build --locked --target-dir {target} --target {host} -p holdfast-cni -p holdfast-announce")
-        .env("CARGO_ENCODED_RUSTFLAGS", "-Ctarget-feature=+crt-static\x1f-Cstrip=symbols")
-        .run()?;
-    for plugin in ["holdfast-ipam", "holdfast-announce"] {
-        sh.copy_file(target.join(&host).join("debug").join(plugin), &out)?;
-    }
-    let values = sh.read_file("deploy/chart/values.yaml")?;
-    let name = values.lines().find_map(|line| line.strip_prefix("image: ")).context("the chart names no image")?;
-    cmd!(sh, "{pack_image} {out}/holdfast {out}/holdfast.tar {name}").run()?;
-    Ok(cmd!(sh, "cp --recursive --dereference deploy {out}").run()?)
 }

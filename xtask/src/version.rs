@@ -5,7 +5,7 @@
 use anyhow::{Result, ensure};
 use xshell::{Shell, cmd};
 
-use crate::tools::RELEASES;
+use crate::releases;
 
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -13,7 +13,7 @@ pub fn check(sh: &Shell) -> Result<()> {
     let changelog = sh.read_file("CHANGELOG.md")?;
     let headings: Vec<&str> = changelog.lines().filter_map(|line| line.strip_prefix("## ")).collect();
     let released: Vec<(&str, &str)> = headings.iter().filter_map(|it| it.split_once(" (commit ")).collect();
-    for commit in RELEASES.split(' ') {
+    for commit in releases::OLDER.split(' ').chain([releases::LAST]) {
         let is_listed = released.iter().any(|(_, listed)| listed.starts_with(commit));
         ensure!(is_listed, "CHANGELOG.md lacks a heading `## VERSION (commit {commit})` for that release");
     }

@@ -1,0 +1,72 @@
+//! The system tests that every commit must pass. The full run has all others, so a new test needs no entry here.
+//!
+//! These are the tests that ARCHITECTURE.md names for its invariants, the documented installations, and the main path
+//! of each feature. A cold `.ci/run` must stay within 45 minutes on two cores: check its table when you add one.
+
+use crate::tiers::{APISERVER, EGRESS, FAULTS, KUBELET, Tier, UPGRADE_FROM_LAST};
+
+/// For each tier, parts of test names.
+pub const MAIN_TESTS: &[(&Tier, &[&str])] = &[
+    (
+        &FAULTS,
+        &[
+            "bounds::the_next_leader_continues_a_large_reservation",
+            "damage::a_store_that_is_lost",
+            "failed_writes::a_disk_that_is_full",
+            "kill::nothing_is_lost",
+            "operations::every_procedure_works",
+            "reads::a_read_from_any_replica",
+        ],
+    ),
+    (
+        &APISERVER,
+        &[
+            "alerts::",
+            "egresses::losing_a_node",
+            "first_start::everything_that_antrea_left",
+            "ipam_claims::a_claim_gets",
+            "options::the_chart_makes_the_same",
+            "partition::a_leader_that_was_paused",
+            "partition::a_leader_without_a_quorum_writes_nothing",
+            "proofs::a_proxy_that_finds_no_pod",
+            "reservations::a_block_skips_node_ips",
+            "reservations::scaling",
+            "restored::running_pods_keep",
+            "rights::the_rights_used",
+        ],
+    ),
+    (
+        &EGRESS,
+        &[
+            "cilium::a_policy_names_only",
+            "connections::all_survive_a_drain",
+            "fencing::faults_never_give_a_routed_address",
+            "operation::an_upgrade_moves_nothing",
+            "paths::no_frame_leaves_without_a_lease",
+            "ports::no_pod_receives_the_traffic_of_another",
+            "restore::an_old_backup",
+            "sources::",
+        ],
+    ),
+    (
+        &KUBELET,
+        &[
+            "cni::kills_at_random_points",
+            "cni::the_attachments_of_a_deleted_node",
+            "deployment::the_example_pods_leave",
+            "pods::a_vm_keeps_its_ip",
+            "pods::after_a_deletion_by_force",
+            "pods::each_ordinal_has_its_address",
+            "readme::",
+        ],
+    ),
+    (&UPGRADE_FROM_LAST, &["released::the_last_release"]),
+];
+
+pub fn list_tiers() -> Vec<&'static Tier> {
+    MAIN_TESTS.iter().map(|(tier, _)| *tier).collect()
+}
+
+pub fn find_filters(tier: &Tier) -> &'static [&'static str] {
+    MAIN_TESTS.iter().find(|(listed, _)| listed.name == tier.name).map_or(&[], |(_, filters)| filters)
+}

@@ -1,0 +1,133 @@
+//! The steps of the main run and of the full run.
+
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use xshell::{Shell, cmd};
+
+use super::changes::Inputs;
+use super::main_tests::{self, MAIN_TESTS};
+use crate::dist::Dist;
+use crate::tiers::{self, FLEET, KERNEL, REGISTRY, Tier};
+use crate::{build, lint, prerequisites, released_crates, releases, tools};
+
+/// Two tests or suites at a time leave two cores enough time for leases and election timeouts.
+const THREADS: &str = "--test-threads=2";
+
+type Action = dyn Fn(&Shell) -> Result<()>;
+
+/// Any step may be skipped, so each installs and builds what it lacks.
+pub struct Step {
+    pub name: String,
+    pub inputs: Inputs,
+    pub run: Box<Action>,
+}
+
+impl Step {
+    pub fn new(name: &str, inputs: Inputs, run: impl Fn(&Shell) -> Result<()> + 'static) -> Step {
+        Step { name: name.to_owned(), inputs, run: Box::new(run) }
+    }
+}
+
+/// Lists the steps, with the cheap checks first. The full run begins with the main run.
+pub fn list(is_full: bool) -> Vec<Step> {
+    let mut steps = list_main_steps();
+    if is_full {
+        steps.push(Step::new("released crates", Inputs::AllFiles, |sh| released_crates::check(sh, releases::LAST)));
+        steps.extend(tiers::ALL.into_iter().flat_map(list_remaining_steps));
+    }
+    steps
+}
+
+fn list_main_steps() -> Vec<Step> {
+    let mut steps = vec![
+        Step::new("quick lints", Inputs::AllFiles, lint::run_quick_lints),
+        Step::new("clippy", Inputs::AllFiles, lint::run_clippy),
+        Step::new("rustdoc", Inputs::AllFiles, lint::run_rustdoc),
+        Step::new("build", Inputs::AllFiles, |sh| Ok(cmd!(sh, "cargo test --workspace --locked --no-run").run()?)),
+        Step::new("cargo test --workspace", Inputs::AllFiles, |sh| {
+            // The README's command must work without these.
+            let test = cmd!(sh, "cargo test --workspace --locked");
+            Ok(test.env_remove("HOLDFAST_TOOLS").env_remove("HOLDFAST_TEST_BINARY").run()?)
+        }),
+        Step::new("packages and tools", Inputs::Tiers(main_tests::list_tiers()), install_main_tools),
+        Step::new("build system tests", Inputs::Tiers(main_tests::list_tiers()), build_main_tests),
+    ];
+    for &(tier, filters) in MAIN_TESTS {
+        let name = format!("{}, main", tier.name);
+        steps.push(Step::new(&name, Inputs::Tiers(vec![tier]), move |sh| run_main_tests(sh, tier, filters)));
+    }
+    steps
+}
+
+/// The steps that run what the main run leaves of a tier.
+fn list_remaining_steps(tier: &'static Tier) -> Vec<Step> {
+    let inputs = || Inputs::Tiers(vec![tier]);
+    let run = move |sh: &Shell| run_remaining_tests(sh, tier);
+
+    if tier.name == KERNEL.name {
+        let run_on = |package: &'static str| {
+            move |sh: &Shell| {
+                sh.set_var("HOLDFAST_KERNEL_PACKAGE", package);
+                run(sh)
+            }
+        };
+        vec![
+            Step::new("kernel 6.1", inputs(), run_on(tiers::LINUX_6_1)),
+            Step::new("kernel 6.12", inputs(), run_on(tiers::LINUX_6_12)),
+        ]
+    } else if tier.name == REGISTRY.name {
+        vec![Step::new("dist and registry", inputs(), move |sh| Dist::default().run(sh).and_then(|()| run(sh)))]
+    } else if tier.name == FLEET.name {
+        vec![Step::new(tier.name, inputs(), smoke_test_fleet)]
+    } else {
+        vec![Step::new(tier.name, inputs(), run)]
+    }
+}
+
+fn install_main_tools(sh: &Shell) -> Result<()> {
+    let tiers = main_tests::list_tiers();
+    let prerequisites: Vec<_> = tiers.iter().flat_map(|tier| tier.prerequisites).copied().collect();
+    prerequisites::install(sh, &prerequisites)?;
+    tiers.iter().try_for_each(|tier| tools::install(sh, tier.tools))
+}
+
+/// One call of cargo keeps all cores busy, which one call for each tier would not.
+fn build_main_tests(sh: &Shell) -> Result<()> {
+    let targets = main_tests::list_tiers().into_iter().flat_map(|tier| tier.selection.split(' '));
+    cmd!(sh, "cargo test --workspace --locked --no-run {targets...}").run()?;
+    build::build_binaries(sh)
+}
+
+fn run_main_tests(sh: &Shell, tier: &Tier, filters: &[&str]) -> Result<()> {
+    prerequisites::install(sh, tier.prerequisites)?;
+    tier.prepare(sh)?;
+
+    // A test that is renamed must not leave the main run unnoticed.
+    let tests = tier.list_tests(sh, &[])?;
+    for filter in filters {
+        let has_match = tests.iter().any(|test| test.contains(filter));
+        ensure!(has_match, "xtask/src/ci/main_tests.rs: no test of the tier {} matches `{filter}`", tier.name);
+    }
+
+    // libtest-mimic takes only one filter, but any number of tests to skip.
+    let others = tests.iter().filter(|test| !filters.iter().any(|filter| test.contains(filter)));
+    let skipped = others.map(|test| format!("--skip={test}"));
+    let test = tier.cargo_test(sh).args(["--", THREADS, "--exact"]).args(skipped);
+    ensure!(Command::from(test).status()?.success(), "`cargo xtask {} NAME` repeats a test that failed", tier.name);
+    Ok(())
+}
+
+fn run_remaining_tests(sh: &Shell, tier: &Tier) -> Result<()> {
+    prerequisites::install(sh, tier.prerequisites)?;
+    tier.prepare(sh)?;
+
+    let skipped = main_tests::find_filters(tier).iter().map(|filter| format!("--skip={filter}"));
+    Ok(tier.cargo_test(sh).args(["--", THREADS]).args(skipped).run()?)
+}
+
+/// Runs every step of the benchmark with 20 agents on the debug build. Its figures are not checked.
+fn smoke_test_fleet(sh: &Shell) -> Result<()> {
+    FLEET.prepare(sh)?;
+    Ok(FLEET.cargo_test(sh).args(["--", "--quick", "--alone", "--nodes=20"]).run()?)
+}
