@@ -166,10 +166,10 @@ impl Diagnostic {
     }
 }
 
-/// The paths of types and variants in a piece of code, without the variants of `Option` and `Result`.
+/// The paths of types and variants in a piece of code, without `None`.
 fn split_paths(code: &str) -> impl Iterator<Item = &str> {
     code.split(|c: char| !c.is_alphanumeric() && c != '_' && c != ':')
-        .filter(|word| word.contains(char::is_uppercase) && !["Some", "None", "Ok", "Err"].contains(word))
+        .filter(|word| word.contains(char::is_uppercase) && *word != "None")
 }
 
 /// Whether a path names the listed type or one of its variants. rustc prints the crate only if the name is ambiguous.

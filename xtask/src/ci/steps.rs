@@ -1,6 +1,8 @@
 //! The steps of the main run and of the full run.
 
+use std::panic::resume_unwind;
 use std::process::Command;
+use std::thread;
 
 use anyhow::{Result, ensure};
 use xshell::{Shell, cmd};
@@ -8,8 +10,9 @@ use xshell::{Shell, cmd};
 use super::changes::Inputs;
 use super::main_tests::{self, MAIN_TESTS};
 use crate::dist::Dist;
-use crate::tiers::{self, FLEET, KERNEL, REGISTRY, Tier};
-use crate::{build, lint, prerequisites, released_crates, releases, tools};
+use crate::tiers::{self, EGRESS, FLEET, KERNEL, REGISTRY, Tier};
+use crate::tools::{self, Tool};
+use crate::{build, lint, prerequisites, released_crates, releases};
 
 /// Two tests or suites at a time leave two cores enough time for leases and election timeouts.
 const THREADS: &str = "--test-threads=2";
@@ -45,11 +48,7 @@ fn list_main_steps() -> Vec<Step> {
         Step::new("clippy", Inputs::AllFiles, lint::run_clippy),
         Step::new("rustdoc", Inputs::AllFiles, lint::run_rustdoc),
         Step::new("build", Inputs::AllFiles, |sh| Ok(cmd!(sh, "cargo test --workspace --locked --no-run").run()?)),
-        Step::new("cargo test --workspace", Inputs::AllFiles, |sh| {
-            // The README's command must work without these.
-            let test = cmd!(sh, "cargo test --workspace --locked");
-            Ok(test.env_remove("HOLDFAST_TOOLS").env_remove("HOLDFAST_TEST_BINARY").run()?)
-        }),
+        Step::new("cargo test --workspace", Inputs::AllFiles, run_first_tier),
         Step::new("packages and tools", Inputs::Tiers(main_tests::list_tiers()), install_main_tools),
         Step::new("build system tests", Inputs::Tiers(main_tests::list_tiers()), build_main_tests),
     ];
@@ -85,11 +84,36 @@ fn list_remaining_steps(tier: &'static Tier) -> Vec<Step> {
     }
 }
 
+fn run_first_tier(sh: &Shell) -> Result<()> {
+    // The README's command must work without these variables.
+    let test =
+        cmd!(sh, "cargo test --workspace --locked").env_remove("HOLDFAST_TOOLS").env_remove("HOLDFAST_TEST_BINARY");
+    while_installing(sh, &[Tool::Etcd, Tool::Containerd], || Ok(test.run()?))
+}
+
+/// Runs tests, and builds tools for later steps in the CPU time that the tests leave idle.
+fn while_installing(sh: &Shell, tools: &'static [Tool], test: impl FnOnce() -> Result<()>) -> Result<()> {
+    let sh = sh.clone();
+    let installer = thread::spawn(move || {
+        // A scheduling policy belongs to one thread, and passes to the processes that it starts.
+        let thread = std::fs::read_link("/proc/thread-self")?;
+        cmd!(sh, "chrt --idle --pid 0").args(thread.file_name()).quiet().run()?;
+        tools::install(&sh, tools)
+    });
+
+    // This waits even after a failure, because a compiler that is left behind would race with the next run.
+    let outcome = test();
+    outcome.and(installer.join().unwrap_or_else(|panic| resume_unwind(panic)))
+}
+
 fn install_main_tools(sh: &Shell) -> Result<()> {
     let tiers = main_tests::list_tiers();
     let prerequisites: Vec<_> = tiers.iter().flat_map(|tier| tier.prerequisites).copied().collect();
     prerequisites::install(sh, &prerequisites)?;
-    tiers.iter().try_for_each(|tier| tools::install(sh, tier.tools))
+
+    // The last release is built during the Egress tests.
+    let needed = tiers.iter().flat_map(|tier| tier.tools).copied().filter(|tool| !matches!(tool, Tool::LastRelease));
+    tools::install(sh, &needed.collect::<Vec<_>>())
 }
 
 /// One call of cargo keeps all cores busy, which one call for each tier would not.
@@ -114,8 +138,12 @@ fn run_main_tests(sh: &Shell, tier: &Tier, filters: &[&str]) -> Result<()> {
     let others = tests.iter().filter(|test| !filters.iter().any(|filter| test.contains(filter)));
     let skipped = others.map(|test| format!("--skip={test}"));
     let test = tier.cargo_test(sh).args(["--", THREADS, "--exact"]).args(skipped);
-    ensure!(Command::from(test).status()?.success(), "`cargo xtask {} NAME` repeats a test that failed", tier.name);
-    Ok(())
+
+    let later_tools: &[Tool] = if tier.name == EGRESS.name { &[Tool::LastRelease] } else { &[] };
+    while_installing(sh, later_tools, || {
+        ensure!(Command::from(test).status()?.success(), "`cargo xtask {} NAME` repeats a test that failed", tier.name);
+        Ok(())
+    })
 }
 
 fn run_remaining_tests(sh: &Shell, tier: &Tier) -> Result<()> {
