@@ -175,7 +175,9 @@ fn split_paths(code: &str) -> impl Iterator<Item = &str> {
 /// Whether a path names the listed type or one of its variants. rustc prints the crate only if the name is ambiguous.
 fn refers_to(path: &str, listed: &str) -> bool {
     let name = path.split("::").find(|segment| segment.starts_with(char::is_uppercase));
-    let is_other_crate = path.starts_with("holdfast") && path.split("::").next() != listed.split("::").next();
+    // A path through a re-export names two crates.
+    let defining_crate = path.rsplit("::").find(|segment| segment.starts_with("holdfast_"));
+    let is_other_crate = defining_crate.is_some() && defining_crate != listed.split("::").next();
     !is_other_crate && name == listed.rsplit("::").next()
 }
 

@@ -98,6 +98,7 @@ fn an_error_in_todays_library_is_not_taken_for_a_listed_one() {
 #[test]
 fn a_namesake_in_another_crate_is_not_listed() {
     assert!(refers_to("holdfast_api::v1::Settings", "holdfast_api::v1::Settings"));
+    assert!(refers_to("holdfast_bridge::holdfast_k8s_objects::Pod", "holdfast_k8s_objects::Pod"));
     assert!(!refers_to("holdfast_node::Settings", "holdfast_api::v1::Settings"));
 }
 
