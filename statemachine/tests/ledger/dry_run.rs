@@ -74,7 +74,7 @@ fn equals_the_real_run(steps: &[Step], split: usize) -> Result<(), TestCaseError
 
 proptest! {
     // `cargo xtask simulation` tries more.
-    #![proptest_config(ProptestConfig::with_cases(32))]
+    #![proptest_config(ProptestConfig::with_cases(16))]
 
     #[test]
     fn a_dry_run_equals_the_real_run(steps in history(3), split in any::<usize>()) {

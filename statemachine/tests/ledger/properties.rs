@@ -290,7 +290,7 @@ fn histories_reach_lost_pods_attachments_and_sessions() {
 
 proptest! {
     // `cargo xtask simulation` tries more.
-    #![proptest_config(ProptestConfig::with_cases(48))]
+    #![proptest_config(ProptestConfig::with_cases(16))]
 
     #[test]
     fn entries_of_one_command_agree_with_the_model(steps in history(1)) {

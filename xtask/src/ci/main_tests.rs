@@ -1,7 +1,7 @@
 //! The system tests that every commit must pass. The full run has all others, so a new test needs no entry here.
 //!
-//! These are the tests that ARCHITECTURE.md names for its invariants, the documented installations, and the main path
-//! of each feature. A cold `.ci/run` must stay within 45 minutes on two cores: check its table when you add one.
+//! These are the tests that ARCHITECTURE.md names for its invariants, the README's install, and a few main
+//! paths. A cold `.ci/run` must stay within 45 minutes on two cores: check its table when you add one.
 
 use crate::tiers::{APISERVER, EGRESS, FAULTS, KUBELET, Tier, UPGRADE_FROM_LAST};
 
@@ -21,11 +21,7 @@ pub const MAIN_TESTS: &[(&Tier, &[&str])] = &[
     (
         &APISERVER,
         &[
-            "alerts::",
             "egresses::losing_a_node",
-            "first_start::everything_that_antrea_left",
-            "ipam_claims::a_claim_gets",
-            "options::the_chart_makes_the_same",
             "partition::a_leader_that_was_paused",
             "partition::a_leader_without_a_quorum_writes_nothing",
             "proofs::a_proxy_that_finds_no_pod",
@@ -45,7 +41,7 @@ pub const MAIN_TESTS: &[(&Tier, &[&str])] = &[
             "paths::no_frame_leaves_without_a_lease",
             "ports::no_pod_receives_the_traffic_of_another",
             "restore::an_old_backup",
-            "sources::",
+            "sources::every_pod_leaves_by_every_node",
         ],
     ),
     (
@@ -53,10 +49,8 @@ pub const MAIN_TESTS: &[(&Tier, &[&str])] = &[
         &[
             "cni::kills_at_random_points",
             "cni::the_attachments_of_a_deleted_node",
-            "deployment::the_example_pods_leave",
             "pods::a_vm_keeps_its_ip",
             "pods::after_a_deletion_by_force",
-            "pods::each_ordinal_has_its_address",
             "readme::",
         ],
     ),

@@ -36,6 +36,7 @@ impl Step {
 pub fn list(is_full: bool) -> Vec<Step> {
     let mut steps = list_main_steps();
     if is_full {
+        steps.push(Step::new("rustdoc", Inputs::AllFiles, lint::run_rustdoc));
         steps.push(Step::new("released crates", Inputs::AllFiles, |sh| released_crates::check(sh, releases::LAST)));
         steps.extend(tiers::ALL.into_iter().flat_map(list_remaining_steps));
     }
@@ -46,7 +47,6 @@ fn list_main_steps() -> Vec<Step> {
     let mut steps = vec![
         Step::new("quick lints", Inputs::AllFiles, lint::run_quick_lints),
         Step::new("clippy", Inputs::AllFiles, lint::run_clippy),
-        Step::new("rustdoc", Inputs::AllFiles, lint::run_rustdoc),
         Step::new("build", Inputs::AllFiles, |sh| Ok(cmd!(sh, "cargo test --workspace --locked --no-run").run()?)),
         Step::new("cargo test --workspace", Inputs::AllFiles, run_first_tier),
         Step::new("packages and tools", Inputs::Tiers(main_tests::list_tiers()), install_main_tools),
