@@ -25,7 +25,7 @@ const FIRST_TIER_ONLY: &[&str] = &[
     "tests/cli",
     "tests/compat",
 ];
-/// What the system tiers share.
+/// The test code that the system tiers share.
 const HARNESS: &[&str] = &["tests/e2e/src", "tests/support"];
 /// The simulations run libraries, without the binary or anything around it.
 const NOT_SIMULATED: &[&str] = &["cli", "deploy", "server", "src", "tests/e2e", "tests/fake-api", "tests/support"];
@@ -56,7 +56,7 @@ impl Display for Tree {
     }
 }
 
-/// What a step's result depends on.
+/// The files on which a step's result depends.
 pub enum Inputs {
     AllFiles,
     /// The product, and the tests of these tiers.
