@@ -135,9 +135,7 @@ fn run() -> Result<()> {
     }
     sh.set_var("HOLDFAST_TOOLS", tools::cache_dir()?);
     sh.set_var("HOLDFAST_TEST_BINARY", build::binary_under_test(sh)?);
-    if let Some(library) = prerequisites::find_libfaketime() {
-        sh.set_var("HOLDFAST_FAKETIME", library);
-    }
+
     match task {
         Task::Faults(it) => tiers::FAULTS.run(sh, &it.args),
         Task::Apiserver(it) => tiers::APISERVER.run(sh, &it.args),

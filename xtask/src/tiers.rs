@@ -152,6 +152,11 @@ impl Tier {
     /// Checks the prerequisites, installs the tools, and builds everything.
     pub fn prepare(&self, sh: &Shell) -> Result<()> {
         prerequisites::check(self.prerequisites)?;
+        // CI may have installed it only a moment ago.
+        if let Some(library) = prerequisites::find_libfaketime() {
+            sh.set_var("HOLDFAST_FAKETIME", library);
+        }
+
         tools::install(sh, self.tools)?;
         build::build_binaries(sh)?;
         (self.build)(sh)?;
