@@ -126,3 +126,17 @@ fn write_checksums(sh: &Shell, out: &Path) -> Result<()> {
     let sums = cmd!(sh, "sha256sum {names...}").read()?;
     Ok(sh.write_file("SHA256SUMS", sums + "\n")?)
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_artifacts_optimise_every_crate_that_cargo_install_does_not() {
+        let manifest: toml::Table = crate::open_checkout().unwrap().read_file("Cargo.toml").unwrap().parse().unwrap();
+        let dist = &manifest["profile"]["dist"];
+
+        for name in manifest["profile"]["release"]["package"].as_table().unwrap().keys() {
+            let level = dist["package"].get(name).map(|package| &package["opt-level"]);
+            assert_eq!(level, Some(&dist["opt-level"]), "[profile.dist.package]: {name}");
+        }
+    }
+}
