@@ -106,8 +106,28 @@ impl Ci {
                 Decision::Run => run_step(sh, step, tree, progress, table)?,
             }
         }
-        if self.dry_run { Ok(()) } else { progress.finish() }
+        if self.dry_run {
+            return Ok(());
+        }
+
+        if self.full {
+            require_current_passes(sh, steps, since, progress)?;
+        }
+        progress.finish()
     }
+}
+
+/// A release relies on the full run, so it succeeds only if every step has passed with the files as they are now.
+fn require_current_passes(sh: &Shell, steps: &[Step], since: Option<&Tree>, progress: &Progress) -> Result<()> {
+    let tree = Tree::of_working_tree(sh)?;
+    for step in steps {
+        ensure!(
+            !matches!(decide(sh, step, &tree, since, progress)?, Decision::Run),
+            "files that affect the step `{}` have changed during the run: the same command repeats such steps",
+            step.name
+        );
+    }
+    Ok(())
 }
 
 fn decide<'a>(

@@ -153,6 +153,20 @@ fn passed_steps_run_again_after_a_change_of_the_product_or_a_restart() {
 }
 
 #[test]
+fn a_full_run_fails_if_an_edit_outdates_a_passed_step() {
+    let repository = Repository::new();
+    let steps = [
+        Step::new("faults", Inputs::Tiers(vec![&FAULTS]), |_| Ok(())),
+        Step::new("egress", Inputs::Tiers(vec![&EGRESS]), |sh| Ok(sh.write_file("tests/e2e/tests/faults/a.rs", "")?)),
+    ];
+    let mut progress = FULL.open_progress(&repository.directory.path().join("target"), None, None).unwrap();
+
+    let error = FULL.run_steps(&repository.sh, &steps, None, &mut progress, &mut Table::default()).unwrap_err();
+    assert!(error.to_string().contains("the step `faults`"), "{error}");
+    assert_eq!(repository.run(&FULL).0, "faults apiserver");
+}
+
+#[test]
 fn since_sees_both_ends_of_a_move_that_is_not_committed() {
     let repository = Repository::new();
     let sh = &repository.sh;
