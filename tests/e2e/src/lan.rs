@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::io::{BufRead, BufReader};
 use std::os::unix::process::CommandExt;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::PathBuf;
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::{Arc, LazyLock};
@@ -56,6 +56,7 @@ pub trait Fixture: Send + 'static {
 pub struct Suite {
     name: &'static str,
     trials: Vec<Trial>,
+    runs_alone: bool,
 }
 
 impl Suite {
@@ -80,21 +81,19 @@ impl Suite {
         let trials = cases.iter().map(trial).collect();
         // The fixture ends with the namespaces. Dropping it would only take time.
         std::mem::forget(shared);
-        Suite { name, trials }
+        Suite { name, trials, runs_alone: false }
+    }
+
+    /// Gives the suite the whole machine, after the suites that run in parallel.
+    #[must_use]
+    pub fn alone(self) -> Suite {
+        Suite { runs_alone: true, ..self }
     }
 }
 
 /// The `main` of a test program. It takes the arguments of libtest. `--test-threads` limits the suites that run at once.
 pub fn main(suites: Vec<Suite>) -> ExitCode {
-    run_suites(suites, Arguments::from_args())
-}
-
-/// The same for suites that each need the whole machine.
-pub fn main_serially(suites: Vec<Suite>) -> ExitCode {
-    run_suites(suites, Arguments { test_threads: Some(1), ..Arguments::from_args() })
-}
-
-fn run_suites(mut suites: Vec<Suite>, mut arguments: Arguments) -> ExitCode {
+    let mut arguments = Arguments::from_args();
     if arguments.list {
         return libtest_mimic::run(&arguments, suites.into_iter().flat_map(|it| it.trials).collect()).exit_code();
     }
@@ -103,16 +102,30 @@ fn run_suites(mut suites: Vec<Suite>, mut arguments: Arguments) -> ExitCode {
         arguments.test_threads = Some(1);
         return libtest_mimic::run(&arguments, suite.trials).exit_code();
     }
-    suites.retain(|suite| suite.trials.iter().any(|trial| !arguments.is_filtered_out(trial)));
+
+    let selected = suites.iter().filter(|suite| suite.trials.iter().any(|trial| !arguments.is_filtered_out(trial)));
+    let (serial, parallel): (Vec<&Suite>, Vec<&Suite>) = selected.partition(|suite| suite.runs_alone);
+    let concurrency = arguments.test_threads.unwrap_or(parallel.len()).max(1);
+
+    let failures = run_suites(&parallel, concurrency) + run_suites(&serial, 1);
+    if failures == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// The same for suites that each need the whole machine.
+pub fn main_serially(suites: Vec<Suite>) -> ExitCode {
+    main(suites.into_iter().map(Suite::alone).collect())
+}
+
+/// Runs each suite on its own LAN, and returns how many have failed.
+fn run_suites(suites: &[&Suite], concurrency: usize) -> usize {
     let queue = Mutex::new(suites.iter().map(|suite| suite.name).collect::<VecDeque<_>>());
     let take_next = || queue.lock().pop_front();
     let count_failures = || std::iter::from_fn(take_next).filter(|name| !run_again(name)).count();
-    let passed = std::thread::scope(|scope| {
-        let count = arguments.test_threads.unwrap_or(suites.len()).max(1);
-        let workers: Vec<_> = (0..count).map(|_| scope.spawn(count_failures)).collect();
-        workers.into_iter().all(|worker| matches!(worker.join(), Ok(0)))
-    });
-    if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+
+    std::thread::scope(|scope| {
+        let workers: Vec<_> = (0..concurrency).map(|_| scope.spawn(count_failures)).collect();
+        workers.into_iter().map(|worker| worker.join().unwrap_or_else(|panic| resume_unwind(panic))).sum()
+    })
 }
 
 /// The `main` of a program that is no test. It runs `program` on a LAN, with the directory for logs and data.

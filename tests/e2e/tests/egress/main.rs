@@ -101,7 +101,6 @@ const FAILOVER: &[Case<Lab>] = &[
     case!(paths::no_frame_leaves_without_a_lease),
     case!(leases::no_address_lapses_when_leaders_are_killed),
     case!(leases::a_lease_may_be_shorter_than_an_election),
-    case!(links::a_short_lease_fails_over_soon_and_empties_the_route_link),
     case!(leases::without_a_quorum_addresses_are_dropped_or_kept),
     case!(leases::a_kept_address_is_not_taken_while_its_node_answers),
     case!(leases::placements_stay_when_half_of_the_agents_vanish),
@@ -130,7 +129,6 @@ const NETWORKS: &[Case<Lab>] = &[
     case!(hosts::calicos_addresses_and_pools_are_checked),
     case!(routers::the_manuals_routers_take_only_the_pool_from_the_speaker),
     case!(routers::the_speaker_leaves_the_session_to_the_manuals_daemons),
-    case!(routers::a_routers_graceful_restart_moves_nothing_and_without_a_helper_an_upgrade_does),
     case!(routers::only_ebgp_needs_a_ttl_for_a_distant_peer),
     case!(ports::one_egress_keeps_its_ports),
     case!(ports::a_full_block_overflows_and_no_other_pod_gets_those_ports_after_a_failover),
@@ -140,6 +138,18 @@ const NETWORKS: &[Case<Lab>] = &[
     case!(cilium::a_policy_names_only_the_node_that_hosts_its_ip),
 ];
 
+/// These bound the time of a move, with all the agents' work. Beside another suite on two cores, a data plane waits
+/// four times as long for a core as it runs.
+const TIMED: &[Case<Lab>] = &[
+    case!(links::a_short_lease_fails_over_soon_and_empties_the_route_link),
+    case!(routers::a_routers_graceful_restart_moves_nothing_and_without_a_helper_an_upgrade_does),
+];
+
 fn main() -> ExitCode {
-    lan::main(vec![Suite::new("traffic", TRAFFIC), Suite::new("failover", FAILOVER), Suite::new("networks", NETWORKS)])
+    lan::main(vec![
+        Suite::new("traffic", TRAFFIC),
+        Suite::new("failover", FAILOVER),
+        Suite::new("networks", NETWORKS),
+        Suite::new("timed", TIMED).alone(),
+    ])
 }
