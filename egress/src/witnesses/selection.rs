@@ -23,8 +23,9 @@ impl WitnessSets {
         now: Instant,
     ) -> Option<WitnessSet> {
         let current = self.sets.last();
-        let fits = |members: &[Witness]| {
-            current.map_or(members.is_empty(), |it| self.are_own && it.members == members && it.lease == blank.lease)
+        let fits = |members: &[Witness]| match current {
+            Some(set) => self.are_own && set.members == members && set.lease == blank.lease,
+            None => members.is_empty() && !self.needs_empty_set(placements),
         };
         let is_eligible = |it: &Witness| self.is_eligible(it, agents, placements) && !isolated.contains(&it.node);
         let eligible = self.choose_members(placements, is_eligible);
@@ -45,6 +46,16 @@ impl WitnessSets {
         }
         let generation = current.map_or(0, |it| it.generation.saturating_add(1)).max(blank.generation);
         (!fits(&members)).then_some(WitnessSet { generation, members, ..*blank })
+    }
+
+    /// Whether to record a first set although it has no members. Only a recorded set lets a leader detect a restore.
+    ///
+    /// The leader then stops learning an earlier cluster's sets, so it hears as many agents as for any other set.
+    fn needs_empty_set(&self, placements: &Placements) -> bool {
+        let is_trusted = |node: &Name| placements.nodes.get(node).is_some_and(|it| !it.is_excluded_from_witnesses());
+        let declines = |it: &WitnessState| it.report.as_ref().is_some_and(|report| !report.is_candidate);
+
+        self.witness_reports.iter().filter(|(node, it)| is_trusted(node) && declines(it)).count() >= MEMBERS_MIN
     }
 
     fn is_eligible(&self, it: &Witness, agents: &BTreeMap<Name, Agent>, placements: &Placements) -> bool {

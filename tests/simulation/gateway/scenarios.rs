@@ -208,6 +208,29 @@ fn a_restore_interrupts_no_ip_for_longer_than_a_move() {
 }
 
 #[test]
+fn without_witnesses_the_agents_that_left_after_a_backup_keep_no_ip() {
+    let mut world = World::new(1, 5);
+    world.machines.iter_mut().for_each(|it| it.is_cilium_mode = true);
+    world.run_for(3_000);
+    assert!((0..IPS).all(|ip| world.pin_ip(ip, 4)));
+    world.run_for(3_000);
+    let backup = world.controller.back_up();
+
+    for node in 2..5 {
+        world.cut_power(node, FOREVER);
+        world.run_for(15_000);
+    }
+    assert!(world.hosts_all_ips());
+
+    world.change_leader();
+    world.controller.restore(Some(backup), &world.network);
+    world.api.has_changed = true;
+    world.run_for(3 * FAILOVER);
+    assert_eq!(world.count_sessions("vanished"), 0);
+    assert!(world.hosts_all_ips());
+}
+
+#[test]
 fn sessions_that_end_at_once_vanish_and_those_that_end_in_turn_do_not() {
     let mut world = start(4, Release::First);
     world.power_off(2..4);
