@@ -113,8 +113,10 @@ impl Sessions {
         let overdue: BTreeSet<Name> = overdue.map(|(node, _)| node.clone()).collect();
         let mut remedy = String::new();
         if !overdue.is_empty() || self.witnesses.has_unconfirmed_set() {
-            remedy =
-                self.witnesses.failover_blocker(now).unwrap_or("the witnesses have just renewed a lease".to_owned());
+            let has_witnesses = self.witnesses.members().next().is_some();
+            let cause =
+                if has_witnesses { "the witnesses have just renewed a lease" } else { "the leader waits for its end" };
+            remedy = self.witnesses.failover_blocker(now).unwrap_or(cause.to_owned());
         }
         for node in overdue.difference(&self.overdue).filter(|node| self.watchlist.contains(node)) {
             warn!(%node, why = remedy, "unresponsive agent may still hold a lease");

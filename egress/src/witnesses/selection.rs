@@ -25,7 +25,7 @@ impl WitnessSets {
         let current = self.sets.last();
         let fits = |members: &[Witness]| match current {
             Some(set) => self.are_own && set.members == members && set.lease == blank.lease,
-            None => members.is_empty() && !self.needs_empty_set(placements),
+            None => members.is_empty() && !self.needs_empty_set(placements, now),
         };
         let is_eligible = |it: &Witness| self.is_eligible(it, agents, placements) && !isolated.contains(&it.node);
         let eligible = self.choose_members(placements, is_eligible);
@@ -50,12 +50,14 @@ impl WitnessSets {
 
     /// Whether to record a first set although it has no members. Only a recorded set lets a leader detect a restore.
     ///
-    /// The leader then stops learning an earlier cluster's sets, so it hears as many agents as for any other set.
-    fn needs_empty_set(&self, placements: &Placements) -> bool {
+    /// The leader then stops learning an earlier cluster's sets, so it hears as many agents as for any other set, and
+    /// gives the rest a lease's time to report theirs.
+    fn needs_empty_set(&self, placements: &Placements, now: Instant) -> bool {
         let is_trusted = |node: &Name| placements.nodes.get(node).is_some_and(|it| !it.is_excluded_from_witnesses());
         let declines = |it: &WitnessState| it.report.as_ref().is_some_and(|report| !report.is_candidate);
 
-        self.witness_reports.iter().filter(|(node, it)| is_trusted(node) && declines(it)).count() >= MEMBERS_MIN
+        let declining = self.witness_reports.iter().filter(|(node, it)| is_trusted(node) && declines(it));
+        now >= self.earliest_confirmation && declining.count() >= MEMBERS_MIN
     }
 
     fn is_eligible(&self, it: &Witness, agents: &BTreeMap<Name, Agent>, placements: &Placements) -> bool {
