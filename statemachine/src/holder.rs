@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Name;
 use crate::object::{Source, StatefulSetId};
+use crate::owner_kind::ReservationOwner;
 
 /// A Pod. The sandbox and the interface are known only for requests from the CNI plugin.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -76,8 +77,12 @@ impl Holder {
 impl fmt::Display for Holder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Holder::Ordinal { id, .. } if id.claim_name().is_some() => f.write_str(&id.describe_owner()),
-            Holder::Ordinal { id, ordinal, .. } => write!(f, "StatefulSet {id} ordinal {ordinal}"),
+            Holder::Ordinal { id, ordinal, .. } => match id.owner() {
+                ReservationOwner::IpamClaim(_) => f.write_str(&id.describe_owner()),
+                ReservationOwner::StatefulSet(_) | ReservationOwner::Network { .. } => {
+                    write!(f, "StatefulSet {id} ordinal {ordinal}")
+                }
+            },
             Holder::Named { name, .. } => write!(f, "{name}"),
             Holder::Pod { pod, .. } => write!(f, "Pod {}/{}", pod.namespace, pod.name),
             Holder::Egress { name } => write!(f, "Egress {name}"),

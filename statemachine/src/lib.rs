@@ -34,6 +34,8 @@ mod mode;
 pub mod next_rules;
 mod object;
 pub mod outcome;
+#[doc(hidden)]
+pub mod owner_kind;
 pub mod packed;
 pub mod pool_spec;
 pub mod row;

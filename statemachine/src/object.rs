@@ -5,6 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::Name;
+use crate::owner_kind::{CLAIM_PREFIX, ReservationOwner};
 
 /// The two kinds of pool. Pools of both kinds may have one name, but no two pools have one address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -50,25 +51,31 @@ pub struct StatefulSetId {
     pub name: Name,
 }
 
-/// No Kubernetes object has a colon in its name.
-const CLAIM_PREFIX: &str = "ipamclaim:";
-
 impl StatefulSetId {
     /// The reservation of an IPAMClaim.
     pub fn for_claim(namespace: &str, claim: &str) -> StatefulSetId {
         StatefulSetId { namespace: namespace.into(), name: format!("{CLAIM_PREFIX}{claim}").into() }
     }
 
+    /// The kind of the reservation's owner.
+    #[doc(hidden)]
+    pub fn owner(&self) -> ReservationOwner<'_> {
+        ReservationOwner::parse(&self.name)
+    }
+
     /// The name of the IPAMClaim that has the reservation, if one does.
     pub fn claim_name(&self) -> Option<&str> {
-        self.name.strip_prefix(CLAIM_PREFIX)
+        match self.owner() {
+            ReservationOwner::IpamClaim(claim) => Some(claim),
+            ReservationOwner::StatefulSet(_) | ReservationOwner::Network { .. } => None,
+        }
     }
 
     /// The kind of the reservation's owner, and its `NAMESPACE/NAME`.
     pub fn owner_kind_and_name(&self) -> (&'static str, String) {
-        match self.claim_name() {
-            Some(claim) => ("IPAMClaim", format!("{}/{claim}", self.namespace)),
-            None => ("StatefulSet", self.to_string()),
+        match self.owner() {
+            ReservationOwner::IpamClaim(claim) => ("IPAMClaim", format!("{}/{claim}", self.namespace)),
+            ReservationOwner::StatefulSet(_) | ReservationOwner::Network { .. } => ("StatefulSet", self.to_string()),
         }
     }
 
@@ -81,17 +88,28 @@ impl StatefulSetId {
     /// `ordinal 2 of StatefulSet db/pg`, or the IPAMClaim, which has only one.
     pub fn describe_ordinal(&self, ordinal: u32) -> String {
         let owner = self.describe_owner();
-        if self.claim_name().is_some() { owner } else { format!("ordinal {ordinal} of {owner}") }
+        match self.owner() {
+            ReservationOwner::IpamClaim(_) => owner,
+            ReservationOwner::StatefulSet(_) | ReservationOwner::Network { .. } => {
+                format!("ordinal {ordinal} of {owner}")
+            }
+        }
     }
 
     /// The name of the StatefulSet, without a network.
     pub fn set_name(&self) -> &str {
-        self.name.split_once('@').map_or(&self.name, |(set, _)| set)
+        match self.owner() {
+            ReservationOwner::StatefulSet(set) | ReservationOwner::Network { set, .. } => set,
+            ReservationOwner::IpamClaim(_) => &self.name,
+        }
     }
 
     /// The network that the reservation is on.
     pub fn network(&self) -> Option<&str> {
-        self.name.split_once('@').map(|(_, network)| network)
+        match self.owner() {
+            ReservationOwner::Network { network, .. } => Some(network),
+            ReservationOwner::StatefulSet(_) | ReservationOwner::IpamClaim(_) => None,
+        }
     }
 
     /// The reservation of the same StatefulSet on a network.

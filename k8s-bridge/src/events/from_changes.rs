@@ -7,6 +7,7 @@ use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_statemachine::change::MoveReason;
 use holdfast_statemachine::command::{ObjectId, StatefulSetId};
+use holdfast_statemachine::owner_kind::ReservationOwner;
 use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{self as statemachine, Change, Name, PoolId, Range, Waiting, address};
 
@@ -61,10 +62,12 @@ pub fn from_changes(changes: &[Change], why_excluded: impl Fn(&Name) -> Option<S
     for (id, set) in all.sets {
         let before = events.len();
         push_set_events(&Key::stateful_set(&id), set, &mut events);
-        if id.claim_name().is_some() {
-            events[before..].iter_mut().for_each(|event| event.note = event.note.replace(" for ordinal 0", ""));
-        } else if let Some(network) = id.network() {
-            events[before..].iter_mut().for_each(|event| event.note = format!("network {network}: {}", event.note));
+        for event in &mut events[before..] {
+            match id.owner() {
+                ReservationOwner::StatefulSet(_) => {}
+                ReservationOwner::Network { network, .. } => event.note = format!("network {network}: {}", event.note),
+                ReservationOwner::IpamClaim(_) => event.note = event.note.replace(" for ordinal 0", ""),
+            }
         }
     }
     for (name, egress) in all.egresses {

@@ -26,7 +26,7 @@ use kube::{Api, ResourceExt};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use super::addresses_at_risk::AddressesAtRisk;
+use super::addresses_at_risk::{AddressesAtRisk, may_have_unobserved_pods};
 use super::reconciler::Reconciler;
 use super::unobserved_pods::BY_NAME_MAX;
 use crate::ledger::Unproposed;
@@ -213,9 +213,7 @@ impl Reconciler {
 
     /// Binds Pods that may use addresses of a deleted object. Returns whether no other Pod can use them.
     async fn try_bind_unobserved_pods(&self, object: &ObjectId) -> bool {
-        let Some((id, held)) =
-            self.find_ordinals_at_risk(object).filter(|(id, _)| id.network().is_none() && id.claim_name().is_none())
-        else {
+        let Some((id, held)) = self.find_ordinals_at_risk(object).filter(|(id, _)| may_have_unobserved_pods(id)) else {
             return true;
         };
         let namespace = id.namespace.clone();

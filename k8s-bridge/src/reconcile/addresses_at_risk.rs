@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use holdfast_statemachine::command::{Extended, OwnerRef, PutPool, ReleaseGrant, ReserveSpec, StatefulSetId};
+use holdfast_statemachine::owner_kind::ReservationOwner;
 use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{Action, Change, Event, Held, Ledger, Name};
 
@@ -55,9 +56,17 @@ pub fn addresses_at_risk(ledger: &Ledger, action: &Action, changes: &[Change]) -
             at_risk.entry(id).or_default().extend(unbound);
         }
     }
-    // A Pod gets its address on a network only after it is bound there. That of a claim has attachments.
-    at_risk.retain(|id, _| id.network().is_none() && id.claim_name().is_none());
+    at_risk.retain(|id, _| may_have_unobserved_pods(id));
     at_risk
+}
+
+/// Whether a Pod can use an address of a reservation before the ledger knows the Pod.
+pub fn may_have_unobserved_pods(id: &StatefulSetId) -> bool {
+    match id.owner() {
+        ReservationOwner::StatefulSet(_) => true,
+        // A Pod gets its address on a network only after it is bound there. That of a claim has attachments.
+        ReservationOwner::Network { .. } | ReservationOwner::IpamClaim(_) => false,
+    }
 }
 
 /// The addresses that an ordinal holds, each with its pool.

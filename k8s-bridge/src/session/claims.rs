@@ -14,6 +14,7 @@ use holdfast_k8s_status::{ListedAddress, ListedPod, addresses_were_chosen, left_
 use holdfast_k8s_translate as translate;
 use holdfast_statemachine::adopt::{AdoptItem, AdoptedBy, Mode};
 use holdfast_statemachine::command::{Grant, ObjectId, Owner, PodOwner, StatefulSetId};
+use holdfast_statemachine::owner_kind::ReservationOwner;
 use holdfast_statemachine::row::{GrantRow, Holder, PoolId, PoolKind};
 use holdfast_statemachine::{Action, Name, Range, Source, address, pool_spec};
 use serde_json::Value;
@@ -135,12 +136,14 @@ impl Claims<'_> {
             Holder::Pod { pod, source: Source::Kubernetes } => self
                 .find_running_pod(&listed_pod(&pod.namespace, &pod.name))
                 .is_none_or(|(runs, _)| runs.uid != pod.uid),
-            Holder::Ordinal { id, .. } if id.claim_name().is_some() => self.cache.uid(&Key::stateful_set(id)).is_none(),
-            Holder::Ordinal { id, ordinal, .. } => {
-                let is_ours = self.ledger.recorded_uid(&ObjectId::Reservation(id.clone())).is_some();
-                let pod = self.find_running_pod(&listed_pod(&id.namespace, &id.pod_name(*ordinal)));
-                is_ours && pod.is_none() && !self.is_ordinal_requested(id, *ordinal, &grant.pool.name)
-            }
+            Holder::Ordinal { id, ordinal, .. } => match id.owner() {
+                ReservationOwner::IpamClaim(_) => self.cache.uid(&Key::stateful_set(id)).is_none(),
+                ReservationOwner::StatefulSet(_) | ReservationOwner::Network { .. } => {
+                    let is_ours = self.ledger.recorded_uid(&ObjectId::Reservation(id.clone())).is_some();
+                    let pod = self.find_running_pod(&listed_pod(&id.namespace, &id.pod_name(*ordinal)));
+                    is_ours && pod.is_none() && !self.is_ordinal_requested(id, *ordinal, &grant.pool.name)
+                }
+            },
             _ => false,
         }
     }

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use holdfast_statemachine::owner_kind::{EgressOwner, POLICY_PREFIX};
 use holdfast_statemachine::{Name, address};
 use serde::Deserialize;
 use serde_json::Value;
@@ -10,11 +11,14 @@ use super::ObjectMeta;
 use super::metadata::null_is_default;
 
 /// The prefix of the ledger's Egresses for Cilium policies. No Kubernetes object has a colon in its name.
-pub const EGRESS_PREFIX: &str = "cilium:";
+pub const EGRESS_PREFIX: &str = POLICY_PREFIX;
 
 /// The policy for which an Egress of the ledger was made: `cilium:POLICY`, or `cilium:POLICY:2` and so on.
 pub fn policy_name(egress: &str) -> Option<&str> {
-    egress.strip_prefix(EGRESS_PREFIX)?.split(':').next()
+    match EgressOwner::parse(egress) {
+        EgressOwner::CiliumPolicy(policy) => Some(policy),
+        EgressOwner::Egress(_) => None,
+    }
 }
 
 /// A policy of Cilium's egress gateway.

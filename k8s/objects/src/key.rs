@@ -4,9 +4,10 @@ use std::fmt;
 
 use holdfast_statemachine::Name;
 use holdfast_statemachine::command::{ObjectId, StatefulSetId};
+use holdfast_statemachine::owner_kind::{EgressOwner, ReservationOwner};
 use holdfast_statemachine::row::{PoolId, PoolKind};
 
-use crate::{Kind, cilium};
+use crate::Kind;
 
 /// The key of an object. Keys sort by kind, in the order of proposal to the ledger, then by namespace and name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -41,14 +42,19 @@ impl Key {
 
     /// The key of the StatefulSet that has a reservation, or of the IPAMClaim.
     pub fn stateful_set(id: &StatefulSetId) -> Key {
-        let (kind, name) = id.claim_name().map_or((Kind::StatefulSet, id.set_name()), |claim| (Kind::IpamClaim, claim));
+        let (kind, name) = match id.owner() {
+            ReservationOwner::StatefulSet(set) | ReservationOwner::Network { set, .. } => (Kind::StatefulSet, set),
+            ReservationOwner::IpamClaim(claim) => (Kind::IpamClaim, claim),
+        };
         Key { kind, namespace: id.namespace.clone(), name: name.into() }
     }
 
     /// The key of an Egress of the ledger, or of the Cilium policy that it was made for.
     pub fn egress(name: &str) -> Key {
-        let (kind, name) =
-            cilium::policy_name(name).map_or((Kind::Egress, name), |policy| (Kind::CiliumPolicy, policy));
+        let (kind, name) = match EgressOwner::parse(name) {
+            EgressOwner::Egress(egress) => (Kind::Egress, egress),
+            EgressOwner::CiliumPolicy(policy) => (Kind::CiliumPolicy, policy),
+        };
         Key::cluster(kind, name.into())
     }
 

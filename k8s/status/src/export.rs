@@ -5,7 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_k8s_objects::cilium;
+use holdfast_statemachine::owner_kind::EgressOwner;
+
 use holdfast_k8s_objects::opaque_fields::OpaqueFields;
 use holdfast_k8s_objects::reasons::ConditionReason;
 use holdfast_k8s_objects::steering::Steering;
@@ -132,8 +133,11 @@ fn drop_defaults<const N: usize>(all: [(&'static str, String, &str); N]) -> BTre
 /// Every pool and Egress of the ledger. `cluster` is the id of the Raft cluster.
 pub fn list(ledger: &Ledger, cluster: &str) -> List {
     let tables = ledger.tables();
-    // The Egress of a Cilium policy is no object that could be applied. Its IP is in the policy.
-    let egresses = tables.egresses().iter().filter(|(name, _)| cilium::policy_name(name).is_none());
+    let egresses = tables.egresses().iter().filter(|(name, _)| match EgressOwner::parse(name) {
+        EgressOwner::Egress(_) => true,
+        // It is no object that could be applied. Its IP is in the policy.
+        EgressOwner::CiliumPolicy(_) => false,
+    });
     let mut items: Vec<Exported> = egresses.map(|(name, row)| export_egress(ledger, name, row, cluster)).collect();
     let of_kind = |kind| tables.pools().iter().filter(move |(id, _)| id.kind == kind);
     items.extend(of_kind(PoolKind::ExternalIpPool).map(|(id, row)| export_external_ip_pool(ledger, id, row, cluster)));

@@ -9,6 +9,7 @@ use holdfast_k8s_objects::{
 };
 use holdfast_statemachine::command::{Operator, PutPool, RangeSpec, Selector, Subnet};
 use holdfast_statemachine::ledger::Usage;
+use holdfast_statemachine::owner_kind::ReservationOwner;
 use holdfast_statemachine::row::{GrantRow, Holder, PodRef, PoolRow, Stamp};
 use holdfast_statemachine::{Ledger, PoolId, Range};
 
@@ -36,16 +37,18 @@ pub fn pool_entries(ledger: &Ledger, row: &PoolRow, after: Option<IpAddr>, limit
 
 fn build_address_state(ledger: &Ledger, address: IpAddr, grant: &GrantRow) -> IpAddressState {
     let (phase, owner) = match &grant.holder {
-        Holder::Ordinal { id, .. } if id.claim_name().is_some() => {
-            ("Allocated", Owner { name: Some(id.describe_owner().into()), ..Owner::default() })
-        }
-        Holder::Ordinal { id, ordinal, .. } => {
-            let pod = ledger.pod_using(address).as_ref().map(pod_owner);
-            let (name, namespace) = (id.name.clone(), id.namespace.clone());
-            let stateful_set = Some(StatefulSetOwner { name, namespace, index: *ordinal });
-            let phase = if pod.is_some() { "Allocated" } else { "Reserved" };
-            (phase, Owner { pod, stateful_set, name: None })
-        }
+        Holder::Ordinal { id, ordinal, .. } => match id.owner() {
+            ReservationOwner::IpamClaim(_) => {
+                ("Allocated", Owner { name: Some(id.describe_owner().into()), ..Owner::default() })
+            }
+            ReservationOwner::StatefulSet(_) | ReservationOwner::Network { .. } => {
+                let pod = ledger.pod_using(address).as_ref().map(pod_owner);
+                let stateful_set =
+                    Some(StatefulSetOwner { name: id.name.clone(), namespace: id.namespace.clone(), index: *ordinal });
+                let phase = if pod.is_some() { "Allocated" } else { "Reserved" };
+                (phase, Owner { pod, stateful_set, name: None })
+            }
+        },
         Holder::Pod { pod, .. } => ("Allocated", Owner { pod: Some(pod_owner(pod)), ..Owner::default() }),
         Holder::Named { name, .. } | Holder::Egress { name } | Holder::Observed { owner: name } => {
             ("Allocated", Owner { name: Some(name.clone()), ..Owner::default() })

@@ -3,6 +3,7 @@
 use holdfast_api::{escape, v1};
 use holdfast_statemachine::command::{Extended, ObjectId, Owner, OwnerRef};
 use holdfast_statemachine::outcome::{Granted, Move, Note, PoolRoom};
+use holdfast_statemachine::owner_kind::ReservationOwner;
 use holdfast_statemachine::row::{Holder, PoolId};
 use holdfast_statemachine::{Action, Outcome, Rejection, Revision, Waiting};
 
@@ -18,15 +19,15 @@ pub fn holder(holder: &Holder) -> v1::Holder {
         ..v1::Holder::default()
     };
     match holder {
-        Holder::Ordinal { id, .. } if let Some(claim) = id.claim_name() => {
-            v1::Holder { namespace: Some(id.namespace.to_string()), ..of("IPAMClaim", claim) }
+        Holder::Ordinal { id, ordinal, former } => {
+            let namespace = Some(id.namespace.to_string());
+            match id.owner() {
+                ReservationOwner::IpamClaim(claim) => v1::Holder { namespace, ..of("IPAMClaim", claim) },
+                ReservationOwner::StatefulSet(_) | ReservationOwner::Network { .. } => {
+                    v1::Holder { namespace, ordinal: Some(*ordinal), former: *former, ..of("StatefulSet", &id.name) }
+                }
+            }
         }
-        Holder::Ordinal { id, ordinal, former } => v1::Holder {
-            namespace: Some(id.namespace.to_string()),
-            ordinal: Some(*ordinal),
-            former: *former,
-            ..of("StatefulSet", &id.name)
-        },
         Holder::Named { name, uid, source } => {
             v1::Holder { uid: Some(uid.to_string()), source: Some(source.to_string()), ..of("Owner", name) }
         }

@@ -1,0 +1,58 @@
+//! The kinds of owner that the stored names of reservations and Egresses encode.
+//!
+//! These enums are exhaustive, so that the compiler finds every place that a new kind affects. For that reason they are
+//! hidden from the documentation, and outside the crates' compatibility promise.
+
+/// No Kubernetes object has a colon in its name.
+pub(crate) const CLAIM_PREFIX: &str = "ipamclaim:";
+
+/// The prefix of the Egresses that hold the IPs of Cilium policies.
+pub const POLICY_PREFIX: &str = "cilium:";
+
+/// The owner of a reservation, within its Namespace.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReservationOwner<'a> {
+    /// `SET`: a StatefulSet.
+    StatefulSet(&'a str),
+    /// `SET@NETWORK`: a StatefulSet on one of its networks (R24.1).
+    Network {
+        /// The StatefulSet.
+        set: &'a str,
+        /// The network's label.
+        network: &'a str,
+    },
+    /// `ipamclaim:NAME`: an IPAMClaim (R26.1).
+    IpamClaim(&'a str),
+}
+
+impl<'a> ReservationOwner<'a> {
+    /// Parses the name of a reservation.
+    pub fn parse(name: &'a str) -> ReservationOwner<'a> {
+        if let Some(claim) = name.strip_prefix(CLAIM_PREFIX) {
+            return ReservationOwner::IpamClaim(claim);
+        }
+        match name.split_once('@') {
+            Some((set, network)) => ReservationOwner::Network { set, network },
+            None => ReservationOwner::StatefulSet(name),
+        }
+    }
+}
+
+/// The owner of an Egress of the ledger.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EgressOwner<'a> {
+    /// `NAME`: an Egress.
+    Egress(&'a str),
+    /// `cilium:NAME`, or `cilium:NAME:2` and so on: the Cilium policy that first requested the IP.
+    CiliumPolicy(&'a str),
+}
+
+impl<'a> EgressOwner<'a> {
+    /// Parses the name of an Egress.
+    pub fn parse(name: &'a str) -> EgressOwner<'a> {
+        match name.strip_prefix(POLICY_PREFIX) {
+            Some(rest) => EgressOwner::CiliumPolicy(rest.split_once(':').map_or(rest, |(policy, _)| policy)),
+            None => EgressOwner::Egress(name),
+        }
+    }
+}
