@@ -5,7 +5,7 @@
 //! cannot announce the IPs, because it runs before they are on the interface. Announcing an IP that another host has
 //! would take that host's traffic.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io;
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -34,6 +34,9 @@ fn handle_add(call: &Call) -> Result<Value, Error> {
     let directory = Directory(call.field::<Option<PathBuf>>(&["agentDir"])?.unwrap_or(Directory::DEFAULT.into()));
     let wait = read_probe_timeout(call)?;
     if is_migration_target(&directory) {
+        if let Err(error) = silence_link(&netns, &interface) {
+            eprintln!("cannot keep {interface} of a migration's target from answering ARP: {error}");
+        }
         return Ok(call.config["prevResult"].clone());
     }
     let hosts = probe_and_announce(&netns, &interface, &addresses, wait)
@@ -46,6 +49,19 @@ fn handle_add(call: &Call) -> Result<Value, Error> {
 fn is_migration_target(directory: &Directory) -> bool {
     let record = Call::attachment().ok().and_then(|id| directory.record(&id).ok()?);
     record.is_some_and(|record| record.is_migration_target)
+}
+
+/// Keeps a target's link from answering ARP and from soliciting routers, which would draw the VM's traffic to this Node.
+/// Its addresses and routes stay, because KubeVirt reads them. The guest's own frames are bridged, and not affected.
+fn silence_link(netns: &str, interface: &str) -> io::Result<()> {
+    setns(File::open(netns)?, CloneFlags::CLONE_NEWNET)?;
+    fs::write(format!("/proc/sys/net/ipv4/conf/{interface}/arp_ignore"), "8")?;
+
+    match fs::write(format!("/proc/sys/net/ipv6/conf/{interface}/router_solicitations"), "0") {
+        // The kernel has no IPv6.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result,
+    }
 }
 
 /// How long to probe. `None` if the probe is turned off.
