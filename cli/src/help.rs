@@ -7,7 +7,7 @@ use clap::Command;
 /// The headings of the list, each with its subcommands.
 const GROUPS: [(&str, &[&str]); 7] = [
     ("Inspect and troubleshoot", &["status", "explain", "history", "watch", "node"]),
-    ("Manage IP addresses", &["pool", "reservation", "grant", "release", "import"]),
+    ("Manage IP addresses", &["pool", "reservation", "set-aside", "grant", "release", "import"]),
     ("Manage egress IPs", &["egress", "drain", "undrain", "pin", "unpin", "rebalance"]),
     ("Install", &["preflight", "crds", "certs", "init-volume", "completion", "version"]),
     ("Operate the controller", &["member", "leader", "settings", "check", "snapshot", "recover", "migrate"]),

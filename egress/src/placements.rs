@@ -7,7 +7,7 @@ use holdfast_api::v1;
 use holdfast_bridge::gateway::Cluster;
 use holdfast_k8s_objects::steering::Steering;
 use holdfast_statemachine::command::{Kubelet, ObjectId, Selector, Subnet};
-use holdfast_statemachine::row::{EgressItemRow, EgressRow, NodeRow};
+use holdfast_statemachine::row::{EgressItemRow, EgressRow, Holder, NodeRow};
 use holdfast_statemachine::scheduler::zone;
 use holdfast_statemachine::{Event, Ledger, Millis, Name, PoolId, PoolKind, Range};
 use ipnet::{IpNet, Ipv4Subnets, Ipv6Subnets};
@@ -24,6 +24,8 @@ pub struct Placements {
     pub pools: Vec<Pool>,
     /// The CIDRs of the pools of both kinds, and the retired ranges of deleted pools.
     pub ranges: Vec<(PoolId, IpNet)>,
+    /// The CIDRs of ExternalIPPools that the agents fence.
+    pub fenced: Vec<IpNet>,
     pub exclusions: BTreeMap<Name, BTreeSet<Name>>,
     /// The destinations and the balance of each Egress that has any.
     pub steering: BTreeMap<Name, Steering>,
@@ -128,6 +130,7 @@ impl Placements {
             nodes: tables.nodes().iter().map(|(name, row)| (name.clone(), host(name, row))).collect(),
             pools: pools.collect(),
             ranges: ranges.collect(),
+            fenced: list_fenced_cidrs(ledger),
             exclusions: ledger.exclusions().map(|(node, pools)| (node.clone(), pools.clone())).collect(),
             has_version_2: tables.clock().rules >= 2,
         }
@@ -161,7 +164,7 @@ impl Placements {
         v1::Topology {
             nodes: nodes.collect(),
             networks: cluster.networks.iter().chain(ranges(PoolKind::IpPool)).map(IpNet::to_string).collect(),
-            pools: ranges(PoolKind::ExternalIpPool).map(IpNet::to_string).collect(),
+            pools: self.fenced.iter().map(IpNet::to_string).collect(),
             named_pools: self.pools.iter().map(|pool| pool.message.clone()).collect(),
         }
     }
@@ -179,6 +182,7 @@ impl Placements {
             | Event::Unbound { .. }
             | Event::Retained { .. }
             | Event::Cooled { .. }
+            | Event::SetAside { .. }
             | Event::AgentAccepted { .. }
             | Event::SessionBegun { .. }
             | Event::SessionChanged { .. }
@@ -188,6 +192,26 @@ impl Placements {
             _ => true,
         }
     }
+}
+
+/// The ranges of the ExternalIPPools, without the withheld addresses that no Egress holds. Something else answers for
+/// those, such as a load balancer, and the fence would cut it off.
+fn list_fenced_cidrs(ledger: &Ledger) -> Vec<IpNet> {
+    let tables = ledger.tables();
+    let ranges = tables.pools().iter().map(|(id, row)| (id, &row.ranges));
+    let ranges = ranges.chain(tables.retired().iter().map(|(id, row)| (id, &row.ranges)));
+
+    let mut fenced = Vec::new();
+    for (pool, ranges) in ranges.filter(|(id, _)| id.kind == PoolKind::ExternalIpPool) {
+        let withheld = ledger.list_withheld(pool).flat_map(|range| {
+            let held = tables.grants().range(range.first()..=range.last());
+            let hosted = held.filter(|(_, grant)| matches!(grant.holder, Holder::Egress { .. }));
+            range.without_all(&hosted.filter_map(|(address, _)| Range::new(address, address)).collect::<Vec<_>>())
+        });
+        let withheld: Vec<Range> = withheld.collect();
+        fenced.extend(ranges.iter().flat_map(|range| range.without_all(&withheld)).flat_map(range_to_cidrs));
+    }
+    fenced
 }
 
 fn read_egress_ip(ledger: &Ledger, cluster: Option<&Cluster>, row: &EgressRow, item: &EgressItemRow) -> Option<Item> {
@@ -236,5 +260,55 @@ fn range_to_cidrs(range: Range) -> Vec<IpNet> {
         (IpAddr::V4(first), IpAddr::V4(last)) => Ipv4Subnets::new(first, last, 0).map(IpNet::from).collect(),
         (IpAddr::V6(first), IpAddr::V6(last)) => Ipv6Subnets::new(first, last, 0).map(IpNet::from).collect(),
         _ => unreachable!("a range is of one family"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_statemachine::address_user::{AddressUser, UserKind, Withhold};
+    use holdfast_statemachine::command::{EgressItem, PutEgress, PutPool, RaiseRules, RangeSpec, Tenants};
+    use holdfast_statemachine::{Action, Command, Entry, PoolId, Source};
+
+    use super::*;
+
+    #[test]
+    fn the_fence_spares_withheld_ips_unless_an_egress_holds_them() {
+        let ip = |last: u8| IpAddr::from([192, 0, 2, last]);
+        let pool = PutPool {
+            pool: PoolId { kind: PoolKind::ExternalIpPool, name: "out".into() },
+            uid: "pool".into(),
+            ranges: vec![RangeSpec::StartEnd("192.0.2.8".into(), "192.0.2.15".into())],
+            subnet: None,
+            node_selector: holdfast_statemachine::command::Selector::default(),
+            cool_down: 0,
+            strict: false,
+            tenants: Tenants::default(),
+        };
+        let items = vec![EgressItem { pool: Some("out".into()), address: Some(ip(8)) }];
+        let egress = PutEgress {
+            name: "db".into(),
+            uid: "egress".into(),
+            created: None,
+            plural: false,
+            items,
+            rest: "{}".into(),
+        };
+        let service = AddressUser::new(UserKind::Service, "web".into(), "front".into());
+        let actions = [
+            Action::RaiseRules(RaiseRules { to: 4 }),
+            Action::pool_excluding(pool, Range::new(ip(12), ip(15)).into_iter().collect()),
+            Action::PutEgress(egress),
+            Action::Withhold(Withhold::new(service, vec![ip(8), ip(9)])),
+        ];
+
+        let mut ledger = Ledger::new();
+        for (action, index) in actions.into_iter().zip(1..) {
+            let commands = vec![Command { source: Source::Kubernetes, only_in_term: None, action }];
+            let outcomes = ledger.apply(&Entry { index, term: 1, proposed_at: 1, commands }).outcomes;
+            assert!(outcomes[0].is_ok(), "{outcomes:?}");
+        }
+
+        let fenced: Vec<String> = list_fenced_cidrs(&ledger).iter().map(IpNet::to_string).collect();
+        assert_eq!(fenced, ["192.0.2.8/32", "192.0.2.10/31"]);
     }
 }

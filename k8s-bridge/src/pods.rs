@@ -1,23 +1,29 @@
 //! Looks up and validates the Pod of a CNI ADD on the leader.
 
+use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 
-use holdfast_statemachine::Name;
+use holdfast_k8s_objects::network::{Selection, selects_networks};
+use holdfast_k8s_objects::problem::FieldProblem;
+use holdfast_k8s_objects::{Kind, Object, ObjectMeta};
+use holdfast_k8s_translate::{self as translate, PodRequest, record};
 use holdfast_statemachine::row::PodRef;
+use holdfast_statemachine::set_aside::{PodIdentity, SetAside};
+use holdfast_statemachine::{Ledger, Name, rules};
 use parking_lot::Mutex;
 
 pub use crate::events::node_problems::NodeProblems;
 use holdfast_k8s_client::{Live, with_timeout};
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::launcher::Launcher;
-use holdfast_k8s_objects::network::selects_networks;
-use holdfast_k8s_objects::{Kind, Object};
-use holdfast_k8s_translate::{self as translate, PodRequest};
 
-use crate::watch::Objects;
-use crate::watch::SyncState;
+use crate::reconcile::{filter_preferences, limit_to_tenant};
+use crate::watch::{Objects, SyncState};
 
 pub use holdfast_k8s_objects::static_pod::runtime_uid;
+
+/// The most recorded addresses of one Pod: R21.23.
+const PREFERENCES_MAX: usize = 32;
 
 /// The current leader session's view of the Pods.
 #[derive(Debug, Default)]
@@ -25,6 +31,44 @@ pub struct PodView {
     objects: Mutex<Weak<Objects>>,
     /// The problems that keep Nodes from giving their Pods addresses.
     pub node_problems: NodeProblems,
+}
+
+/// A validated Pod.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ResolvedPod {
+    /// Its address request.
+    pub request: PodRequest,
+    /// The identity under which its addresses outlive it.
+    pub identity: Option<PodIdentity>,
+    recorded: Vec<SetAside>,
+    /// The networks of a StatefulSet's Pod that the leader has not observed.
+    unobserved_networks: Vec<Selection>,
+}
+
+impl ResolvedPod {
+    /// Fails while the leader has not observed the network of a secondary interface. Multus has read that network, and
+    /// the Pod would get an IP of its own instead of its ordinal's.
+    pub fn check_network(&self, interface: &Name) -> Result<(), Unserved> {
+        let Some(network) = self.unobserved_networks.iter().find(|it| it.interface == *interface) else {
+            return Ok(());
+        };
+        Err(Unserved::NotYet(format!(
+            "the leader has not yet observed NetworkAttachmentDefinition {}/{}",
+            network.namespace, network.name
+        )))
+    }
+
+    /// The addresses that a restored Pod records and that are still to be set aside. Its ADD may overtake its reconcile.
+    pub fn list_preferences(&self, ledger: &Ledger) -> Vec<SetAside> {
+        if !rules::returns_addresses(ledger.tables().clock().rules) {
+            return Vec::new();
+        }
+
+        let mut preferences = self.recorded.iter().take(PREFERENCES_MAX).cloned().collect();
+        limit_to_tenant(ledger, Some(&self.request.namespace_labels), &mut preferences);
+        filter_preferences(ledger, preferences)
+    }
 }
 
 /// Why a Pod gets no address.
@@ -59,7 +103,16 @@ impl PodView {
         match live.as_ref().map(|live| (&live.object, &live.uid)) {
             Some((Ok(Object::IpamClaim(claim)), uid)) if claim.spec.network == *network => Ok(uid.clone()),
             Some((Ok(Object::IpamClaim(claim)), _)) => {
-                Err(Unserved::Refused(format!("{key} is for network {:?}, not {network:?}", claim.spec.network)))
+                let remedy = if claim.spec.network.is_empty() {
+                    "set \"name\" in the network's configuration, and patch the claim's spec.network to that name"
+                        .to_owned()
+                } else {
+                    "if the NIC has moved, patch the claim's spec.network, and then set its status.ips to []".to_owned()
+                };
+                Err(Unserved::Refused(format!(
+                    "{key} is for network {:?}, not {network:?}: {remedy}",
+                    claim.spec.network
+                )))
             }
             // KubeVirt's controller may make the claim after the Pod.
             _ => {
@@ -76,8 +129,36 @@ impl PodView {
         Launcher::from_pod(live.object.as_ref().ok()?.metadata())
     }
 
+    /// The Node of a Pod. `None` if it has none, or is deleted.
+    pub fn find_node(&self, namespace: &Name, name: &Name) -> Option<Name> {
+        let live = self.objects().ok()?.cache.get(&Key::pod(namespace, name))?;
+        let Ok(Object::Pod(pod)) = &live.object else { return None };
+        pod.spec.node_name.clone()
+    }
+
     /// Validates a Pod of `node` and returns its address request. `pod.uid` is the container runtime's, or empty.
     pub async fn resolve_request(&self, node: &Name, pod: &PodRef) -> Result<PodRequest, Unserved> {
+        Ok(self.resolve_pod(node, pod).await?.request)
+    }
+
+    /// The name of the Pod from which a migration's target takes over its VM, and the IPs that it reports on an interface.
+    pub fn find_migration_source(
+        &self,
+        namespace: &Name,
+        target: &Launcher,
+        interface: &Name,
+    ) -> Option<(Name, Vec<IpAddr>)> {
+        let sources = self.objects().ok()?.cache.find_pods(namespace, |pod| {
+            Launcher::from_pod(&pod.metadata)
+                .filter(|source| pod.has_sandbox() && target.is_migration_target_of(source))?;
+            let reported = pod.reported_addresses().into_iter().filter(|it| it.interface.as_ref() == Some(interface));
+            Some((pod.metadata.name.clone(), reported.map(|it| it.address).collect::<Vec<_>>()))
+        });
+        sources.into_iter().map(|(_, source)| source).find(|(_, addresses)| !addresses.is_empty())
+    }
+
+    /// Like [`PodView::resolve_request`], with what lets the Pod get earlier addresses back.
+    pub async fn resolve_pod(&self, node: &Name, pod: &PodRef) -> Result<ResolvedPod, Unserved> {
         let objects = self.objects()?;
         let key = Key::pod(&pod.namespace, &pod.name);
         let live = match objects.cache.get(&key) {
@@ -108,9 +189,10 @@ impl PodView {
         {
             return Err(Unserved::NotYet("the leader has not yet listed the NetworkAttachmentDefinitions".to_owned()));
         }
-        let wish = translate::pod_request_with_networks(object, namespace, &*objects).map_err(|problems| {
+        let refuse = |problems: Vec<FieldProblem>| {
             Unserved::Refused(problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))
-        })?;
+        };
+        let wish = translate::pod_request_with_networks(object, namespace, &*objects).map_err(refuse)?;
         if let Some(set) = wish.lacking.as_ref().map(Key::stateful_set) {
             let version = |live: Arc<Live>| (live.uid.clone(), live.generation);
             let seen = objects.cache.get(&set).map(version);
@@ -122,7 +204,12 @@ impl PodView {
                 _ => {}
             }
         }
-        Ok(wish)
+
+        let identity =
+            if wish.reservations.is_empty() { translate::parse_identity(object).map_err(refuse)? } else { None };
+        let recorded = record::list_preferences(object, &record::parse(object.metadata()).unwrap_or_default());
+        let unobserved_networks = list_unobserved_networks(&objects, object.metadata());
+        Ok(ResolvedPod { request: wish, identity, recorded, unobserved_networks })
     }
 
     #[doc(hidden)]
@@ -130,6 +217,23 @@ impl PodView {
     pub async fn wish(&self, node: &Name, pod: &PodRef) -> Result<PodRequest, Unserved> {
         self.resolve_request(node, pod).await
     }
+}
+
+fn list_unobserved_networks(objects: &Objects, pod: &ObjectMeta) -> Vec<Selection> {
+    let may_list = matches!(objects.cache.sync_state(Kind::Network), Some(SyncState::Synced | SyncState::Missing));
+    if !may_list || translate::find_ordinal(pod).is_none() {
+        return Vec::new();
+    }
+
+    let mut selected = Selection::all(&pod.annotations, &pod.namespace()).unwrap_or_default();
+    selected.retain(|it| {
+        let key = Key { kind: Kind::Network, namespace: it.namespace.clone(), name: it.name.clone() };
+        !it.replaces_default && objects.cache.get(&key).is_none()
+    });
+    if !selected.is_empty() {
+        objects.request_probe(Kind::Network);
+    }
+    selected
 }
 
 async fn fetch(objects: &Objects, key: &Key) -> Result<Arc<Live>, Unserved> {

@@ -15,8 +15,8 @@ use holdfast_k8s_tokens::{NodeTokens, Tokens};
 use holdfast_raft::{Node, ProposeError, Traces};
 use holdfast_statemachine as statemachine;
 use holdfast_statemachine::row::Holder;
-use holdfast_statemachine::store::{Search, SearchKey, Subject};
-use holdfast_statemachine::{Change, Command, Rejection, Revision, StoreError};
+use holdfast_statemachine::store::{Search, SearchKey, Subject, owner_text};
+use holdfast_statemachine::{Change, Command, PoolId, Rejection, Revision, StoreError};
 use opentelemetry::KeyValue;
 use tokio::sync::watch;
 use tracing::warn;
@@ -30,6 +30,9 @@ const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The maximum number of history records that are searched for an address's previous holder.
 const HOLDER_SEARCH_LIMIT: usize = 8;
+
+/// The maximum number of history records that are searched for an owner's previous addresses.
+const RELEASE_SEARCH_LIMIT: usize = 16;
 
 /// More threads than most machines have cores: building a large pool's status blocks a thread for about 100 ms, and the
 /// failover of a lost Node must not wait for that. The kernel time-slices the threads.
@@ -152,6 +155,13 @@ impl Ledger for LocalLedger {
             Subject::Held { holder: Holder::Observed { .. }, .. } => None,
             Subject::Held { holder, .. } => Some(holder),
             _ => None,
+        })
+    }
+
+    fn recent_releases(&self, owner: &Holder) -> Vec<(IpAddr, PoolId, Holder)> {
+        self.0.store().recent_releases(&owner_text(owner), RELEASE_SEARCH_LIMIT).unwrap_or_else(|error| {
+            warn!(%error, "cannot read the history of an owner");
+            Vec::new()
         })
     }
 

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::address_user::AddressUser;
 use crate::attachment::AttachmentId;
 use crate::conflict::Conflict;
 use crate::holder::{Holder, PodRef};
@@ -304,6 +305,26 @@ pub enum Event {
         mac: Name,
         /// The end of the cool-down, if the address was released.
         cooling_until: Option<Millis>,
+    },
+    /// An address was set aside for an owner: R27.7.
+    SetAside {
+        /// The address.
+        address: IpAddr,
+        /// Its pool.
+        pool: PoolId,
+        /// The owner that gets it back.
+        owner: Holder,
+        /// Until when.
+        until: Millis,
+        /// Whether it is refused to all others.
+        strict: bool,
+    },
+    /// The addresses that an object names changed: R25.16.
+    Withheld {
+        /// The object.
+        user: AddressUser,
+        /// The addresses that it names now.
+        addresses: Vec<IpAddr>,
     },
 }
 

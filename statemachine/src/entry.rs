@@ -8,6 +8,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::address_user::Withhold;
 use crate::adopt::Adopt;
 use crate::attachment::{Attach, AttachClaim, Decline, DeleteAgent, Detach, PutAgent};
 use crate::command::{
@@ -17,6 +18,7 @@ use crate::command::{
 };
 use crate::object::Source;
 use crate::session::{PutExclusions, PutSessions};
+use crate::set_aside::{AttachRetained, RetainPod, SetAside};
 use crate::witness::Witnesses;
 use crate::{Millis, Range};
 
@@ -115,6 +117,16 @@ pub enum Action {
     Decline(Decline),
     /// Gives an interface of a Pod's sandbox the addresses of an IPAMClaim, since cluster version 3.
     AttachClaim(AttachClaim),
+    /// Sets addresses aside for owners that may return, since cluster version 4.
+    SetAside(Vec<SetAside>),
+    /// Ends the time for which addresses are set aside, since cluster version 4.
+    ReleaseSetAside(Vec<IpAddr>),
+    /// An `Attach` for a Pod whose addresses outlive it, since cluster version 4.
+    AttachRetained(AttachRetained),
+    /// Sets whether the addresses of a running Pod outlive it, since cluster version 4.
+    RetainPod(RetainPod),
+    /// Withholds the addresses that another object names, since cluster version 4.
+    Withhold(Withhold),
     /// Changes nothing. A mock next cluster version introduces it, for the tests of upgrades.
     #[cfg(feature = "next-rules")]
     Remark(crate::next_rules::Remark),
@@ -162,6 +174,8 @@ impl Action {
             Action::PutAgent(PutAgent { node, .. }) | Action::DeleteAgent(DeleteAgent { node, .. }) => node.to_string(),
             Action::Attach(Attach { pod, .. })
             | Action::AttachClaim(AttachClaim { attach: Attach { pod, .. }, .. })
+            | Action::AttachRetained(AttachRetained { attach: Attach { pod, .. }, .. })
+            | Action::RetainPod(RetainPod { pod, .. })
             | Action::Decline(Decline { pod, .. }) => {
                 format!("{}/{}", pod.namespace, pod.name)
             }
@@ -169,7 +183,10 @@ impl Action {
             Action::Pin(pin) => pin.egress.to_string(),
             Action::Unpin(unpin) => unpin.egress.to_string(),
             Action::Observe(observe) => observe.pool.to_string(),
-            Action::Rebalance(_)
+            Action::Withhold(withhold) => withhold.user.qualified_name(),
+            Action::SetAside(_)
+            | Action::ReleaseSetAside(_)
+            | Action::Rebalance(_)
             | Action::PutSettings(_)
             | Action::PutSessions(_)
             | Action::PutWitnesses(_)

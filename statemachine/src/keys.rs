@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use crate::Name;
+use crate::address_user::{AddressUser, UserKind};
 use crate::attachment::AttachmentId;
 use crate::object::{PoolId, PoolKind, StatefulSetId};
 
@@ -102,6 +103,21 @@ impl KeyBytes for AttachmentId {
             container: Name::decode_from(rest)?,
             interface: Name::decode_from(rest)?,
         })
+    }
+}
+
+/// The kind (0 to 3), then the Namespace and the name.
+impl KeyBytes for AddressUser {
+    fn encode_to(&self, bytes: &mut Vec<u8>) {
+        bytes.push(self.kind as u8);
+        self.namespace.encode_to(bytes);
+        self.name.encode_to(bytes);
+    }
+
+    fn decode_from(rest: &mut &[u8]) -> Option<AddressUser> {
+        let [tag] = take_bytes(rest)?;
+        let kind = *UserKind::ALL.get(usize::from(tag))?;
+        Some(AddressUser::new(kind, Name::decode_from(rest)?, Name::decode_from(rest)?))
     }
 }
 

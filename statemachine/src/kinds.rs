@@ -9,6 +9,7 @@ use std::ops::Bound;
 
 use serde::{Deserialize, Serialize};
 
+use crate::address_user::AddressUser;
 use crate::attachment::AttachmentId;
 use crate::codec::CodecError;
 use crate::keys::KeyBytes;
@@ -16,10 +17,10 @@ use crate::layouts::Layouts;
 use crate::object::{ObjectId, PoolId, Source, StatefulSetId};
 use crate::packed::{Pack, PackedMap};
 use crate::row::{
-    AdoptionRow, AgentRow, AttachmentRow, Clock, CoolingRow, EgressRest, EgressRow, GrantRow, LostRow, NodeRow,
-    OrdinalRow, PlacementRow, PoolRow, PoolUse, PoolWork, ReservationRow, RetiredRow,
+    AdoptionRow, AgentRow, AttachmentRow, Clock, CoolingRow, EgressRest, EgressRow, EgressSpread, GrantRow,
+    IdentityRow, LostRow, NamedAddresses, NodeAddresses, NodeRow, OrdinalRow, PlacementRow, PoolExclusions, PoolRow,
+    PoolUse, PoolWork, ReservationRow, RetiredRow, RunningRow,
 };
-use crate::row::{EgressSpread, NodeAddresses, PoolExclusions, RunningRow};
 use crate::session::{ExclusionRow, Life, Liveness, Session};
 use crate::settings::{Policy, Settings};
 use crate::witness::Witnesses;
@@ -261,6 +262,10 @@ row_kinds! {
     24 Running((StatefulSetId, u32)) running: RunningRow in BTreeMap;
     /// The zonal Egresses, since cluster version 2.
     25 EgressSpread(Name) egress_spreads: EgressSpread in BTreeMap;
+    /// The identities of the Pods whose addresses outlive them, since cluster version 4.
+    26 Identity(IpAddr) identities: IdentityRow in BTreeMap;
+    /// The addresses that other objects name, since cluster version 4.
+    27 NamedAddresses(AddressUser) named_addresses: NamedAddresses in BTreeMap;
 }
 
 impl Tables {

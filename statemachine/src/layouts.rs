@@ -14,10 +14,10 @@ use serde::de::DeserializeOwned;
 use crate::Rules;
 use crate::codec::{self, CodecError, Kind};
 use crate::row::{
-    AdoptionRow, AgentRow, AttachmentRow, Clock, CoolingRow, EgressRest, EgressRow, GrantRow, LostRow, NodeRow,
-    OrdinalRow, PlacementRow, PoolRow, PoolUse, PoolWork, ReservationRow, RetiredRow,
+    AdoptionRow, AgentRow, AttachmentRow, Clock, CoolingRow, EgressRest, EgressRow, EgressSpread, GrantRow,
+    IdentityRow, LostRow, NamedAddresses, NodeAddresses, NodeRow, OrdinalRow, PlacementRow, PoolExclusions, PoolRow,
+    PoolUse, PoolWork, ReservationRow, RetiredRow, RunningRow,
 };
-use crate::row::{EgressSpread, NodeAddresses, PoolExclusions, RunningRow};
 use crate::session::{ExclusionRow, Liveness, Session};
 use crate::settings::Settings;
 use crate::witness::Witnesses;
@@ -73,7 +73,7 @@ layouts! {
     #[cfg(not(feature = "next-rules"))]
     PoolUse: 1;
     #[cfg(feature = "next-rules")]
-    PoolUse: 4, formerly 1 as PoolUse1;
+    PoolUse: 5, formerly 1 as PoolUse1;
     RetiredRow: 1;
     GrantRow: 1;
     CoolingRow: 1;
@@ -96,9 +96,11 @@ layouts! {
     NodeAddresses: 2;
     RunningRow: 2;
     EgressSpread: 2;
+    IdentityRow: 4;
+    NamedAddresses: 4;
 }
 
-/// Version 1 of the layout of [`PoolUse`]: that of a build without cluster version 4.
+/// Version 1 of the layout of [`PoolUse`]: that of a build without cluster version 5.
 #[cfg(feature = "next-rules")]
 #[derive(Serialize, serde::Deserialize)]
 struct PoolUse1 {

@@ -9,12 +9,13 @@
 //! This crate must never know about Raft, tokio, Kubernetes, a clock or randomness: two replicas that apply the same
 //! entries must hold the same rows, byte for byte.
 //!
-//! Each module depends only on those before it in this order: `address`; `object`, `holder`, `mode`, `settings`,
-//! `stamp`; `tenant_denial`, `withheld`, `waiting`, `codec`, `conflict`; `command`, `selector_text`, `adopt`, `attachment`,
-//! `session`, `witness`, `entry`; `outcome`, `change`; `row`, `layouts`, `packed`, `kinds`; then `free_space` and
-//! `scheduler`, `ledger`, `dry_run`, and `store`.
+//! Each module depends only on those before it in this order: `address`; `owner_kind`, `object`, `holder`, `mode`,
+//! `settings`, `stamp`, `address_user`; `tenant_denial`, `withheld`, `waiting`, `codec`, `conflict`; `command`,
+//! `selector_text`, `adopt`, `attachment`, `set_aside`, `session`, `witness`, `entry`; `outcome`, `change`; `row`,
+//! `layouts`, `packed`, `kinds`; then `free_space` and `scheduler`, `ledger`, `dry_run`, and `store`.
 
 pub mod address;
+pub mod address_user;
 pub mod adopt;
 pub mod attachment;
 pub mod change;
@@ -44,6 +45,7 @@ pub mod run_set;
 pub mod scheduler;
 mod selector_text;
 pub mod session;
+pub mod set_aside;
 mod settings;
 mod stamp;
 pub mod store;

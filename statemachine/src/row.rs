@@ -5,10 +5,12 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
+pub use crate::address_user::NamedAddresses;
 pub use crate::attachment::{AgentRow, AttachmentRow};
 pub use crate::holder::{Holder, PodRef};
 pub use crate::object::{PoolId, PoolKind};
 pub use crate::session::{ExclusionRow, Liveness, Session};
+pub use crate::set_aside::IdentityRow;
 pub use crate::settings::{Policy, Settings};
 pub use crate::stamp::Stamp;
 pub use crate::witness::Witnesses;

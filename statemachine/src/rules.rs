@@ -17,12 +17,22 @@ use crate::entry::{Action, Command};
 use crate::outcome::Rejection;
 
 /// The highest cluster version that this build supports.
-pub const NEWEST: Rules = if cfg!(feature = "next-rules") { 4 } else { 3 };
+pub const NEWEST: Rules = if cfg!(feature = "next-rules") { 5 } else { 4 };
 
-/// With cluster version 4, a named owner's address comes from the last of the pools that it names, instead of the
+/// With cluster version 5, a named owner's address comes from the last of the pools that it names, instead of the
 /// first.
 #[cfg(feature = "next-rules")]
 pub fn last_pool_first(in_force: Rules) -> bool {
+    in_force >= 5
+}
+
+/// From cluster version 4 on, an owner gets back the addresses that are set aside for it: `spec/27-returning-owners.md`.
+pub fn returns_addresses(in_force: Rules) -> bool {
+    in_force >= 4
+}
+
+/// From cluster version 4 on, the addresses that other objects name are withheld: R25.16.
+pub fn withholds_named_addresses(in_force: Rules) -> bool {
     in_force >= 4
 }
 
@@ -162,8 +172,14 @@ impl Action {
             Action::Extended(Extended::ZonalEgress(_)) => ("PutEgress", 2),
             Action::Decline(_) => ("Decline", 2),
             Action::AttachClaim(_) => ("AttachClaim", 3),
+            Action::SetAside(_) => ("SetAside", 4),
+            Action::ReleaseSetAside(_) => ("ReleaseSetAside", 4),
+            Action::AttachRetained(_) => ("AttachRetained", 4),
+            Action::RetainPod(_) => ("RetainPod", 4),
+            Action::Withhold(_) => ("Withhold", 4),
+
             #[cfg(feature = "next-rules")]
-            Action::Remark(_) => ("Remark", 4),
+            Action::Remark(_) => ("Remark", 5),
         }
     }
 }

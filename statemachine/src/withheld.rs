@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::Name;
+use crate::address_user::AddressUser;
 use crate::holder::Holder;
 
 /// Why an address is withheld from new holders: R25.1.
@@ -22,6 +23,9 @@ pub enum Withheld {
     /// The pool excludes it.
     #[error("the pool excludes it")]
     Excluded,
+    /// This object names it, since cluster version 4.
+    #[error("{0} names it")]
+    NamedBy(AddressUser),
 }
 
 impl Withheld {

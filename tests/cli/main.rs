@@ -25,6 +25,7 @@ mod preflight;
 mod reference;
 mod roles;
 mod serve;
+mod set_aside;
 mod storage;
 mod values;
 mod verbs;

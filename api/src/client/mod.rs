@@ -420,6 +420,8 @@ calls! {
     list_pools(ListPoolsRequest) -> ListPoolsResponse, ledger, Read;
     /// Lists the addresses that are held.
     list_addresses(ListAddressesRequest) -> ListAddressesResponse, ledger, Read;
+    /// Lists the addresses that are set aside for absent owners.
+    list_set_aside(ListSetAsideRequest) -> ListSetAsideResponse, ledger, Read;
     /// Lists reservations.
     list_reservations(ListReservationsRequest) -> ListReservationsResponse, ledger, Read;
     /// Lists Egresses.

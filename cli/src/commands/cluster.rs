@@ -11,11 +11,10 @@ use holdfast_server::wire::words::counted;
 use tonic::Code;
 
 use super::arguments::ClientArguments;
-use super::kubernetes;
 use super::output::{self, Json};
-use super::overview;
 use super::responses::Responses;
 use super::table::Table;
+use super::{kubernetes, overview};
 use crate::failure::{Failure, join_escaped_lines};
 
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -153,6 +152,10 @@ pub async fn run_status(arguments: &ClientArguments, args: StatusArgs) -> Result
     if let Some(it) = newest.filter(|it| it.lost_pod_addresses > 0 && arguments.is_table_output()) {
         let addresses = counted(it.lost_pod_addresses, "address is", "addresses are");
         output::print_line(format_args!("{addresses} kept for Pods that were deleted but may still be running"))?;
+    }
+    if let Some(it) = newest.filter(|it| it.set_aside_addresses > 0 && arguments.is_table_output()) {
+        let addresses = counted(it.set_aside_addresses, "address is", "addresses are");
+        output::print_line(format_args!("{addresses} set aside for absent owners: see `holdfast set-aside list`"))?;
     }
     for (_, it) in answers.answered.iter().filter(|_| arguments.is_table_output()) {
         for held_back in it.rules.iter().flat_map(|rules| &rules.held_back) {

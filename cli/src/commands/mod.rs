@@ -34,6 +34,7 @@ mod proposal;
 mod reservation;
 mod responses;
 mod restore;
+mod set_aside;
 mod settings;
 mod snapshot;
 mod table;
@@ -136,6 +137,10 @@ Columns:
     Pool(Noun<pool::PoolVerb>),
     /// Show or release the IPs reserved for StatefulSets
     Reservation(Noun<reservation::ReservationVerb>),
+    /// Show or release the IPs that wait for absent owners
+    ///
+    /// An IP is set aside after a restore, after a Pod with holdfast.dev/when-deleted, and during a pool's cool-down.
+    SetAside(Noun<set_aside::SetAsideVerb>),
     /// Show egress IPs and the Nodes that host them
     Egress(Noun<egress::EgressVerb>),
     /// Show Nodes, their agents and Pod attachments, or fence a Node
@@ -310,6 +315,7 @@ impl Verb {
             Verb::Status(it) => cluster::run_status(&it.arguments, it.verb).await,
             Verb::Pool(it) => pool::run(&it.arguments, it.verb).await,
             Verb::Reservation(it) => reservation::run(&it.arguments, it.verb).await,
+            Verb::SetAside(it) => set_aside::run(&it.arguments, it.verb).await,
             Verb::Egress(it) => egress::run(&it.arguments, it.verb).await,
             Verb::Node(it) => node::run(&it.arguments, it.verb).await,
             Verb::Grant(it) => grant::run(&it.arguments, it.verb).await,

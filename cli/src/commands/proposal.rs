@@ -47,6 +47,16 @@ pub enum Target {
 }
 
 impl Target {
+    /// Proposes an operator's command once.
+    pub async fn propose(&mut self, operation: Operation) -> Result<Vec<v1::CommandResult>, ClientError> {
+        let request =
+            v1::ProposeRequest { source: String::new(), commands: vec![v1::Command { action: Some(operation) }] };
+        match self {
+            Target::Real(client) => Ok(client.propose(request).await?.results),
+            Target::Dry(run) => run.propose(request).await,
+        }
+    }
+
     pub async fn new(client: Client, dry_run: bool) -> Result<Target, ClientError> {
         Ok(if dry_run { Target::Dry(Box::new(client.dry_run().await?)) } else { Target::Real(Box::new(client)) })
     }
@@ -140,12 +150,8 @@ pub async fn propose_operation(arguments: &ClientArguments, operation: Operation
 }
 
 async fn run(arguments: &ClientArguments, operation: Operation, dry_run: bool) -> Result<(), Failure> {
-    let request = v1::ProposeRequest { source: String::new(), commands: vec![v1::Command { action: Some(operation) }] };
     let mut target = Target::new(arguments.client().await?, dry_run).await?;
-    let results = match &mut target {
-        Target::Real(client) => client.propose(request).await?.results,
-        Target::Dry(run) => run.propose(request).await?,
-    };
+    let results = target.propose(operation).await?;
     target.print_outcome(arguments.output, &results, |result| result.text.clone())
 }
 

@@ -35,10 +35,21 @@ rules:
   - apiGroups: [cilium.io]
     resources: [ciliumegressgatewaypolicies]
     verbs: [list, watch]
-  # Existing load balancer IPs are imported on the first start and tracked until they are released.
+  # The LoadBalancer and external IPs of Services are withheld from the pools.
   - apiGroups: [""]
     resources: [services]
-    verbs: [list]
+    verbs: [list, watch]
+  # The controller records IPs in the annotation holdfast.dev/recorded-ips, for backup tools. The status subresource
+  # accepts annotations, but no change of what a workload runs.
+  - apiGroups: [""]
+    resources: [pods/status]
+    verbs: [patch]
+  - apiGroups: [apps]
+    resources: [statefulsets/status]
+    verbs: [patch]
+  - apiGroups: [k8s.cni.cncf.io]
+    resources: [ipamclaims]
+    verbs: [patch]
   # The controller writes an Egress's allocated IP into its spec, and removes one that was revoked.
   - apiGroups: [crd.antrea.io]
     resources: [egresses]

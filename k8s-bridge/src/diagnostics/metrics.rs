@@ -15,6 +15,8 @@ pub struct Metrics {
     pub status_write: Histogram,
     /// Writes that failed because the object had changed in the meantime.
     pub conflicts: Counter,
+    /// The times that an owner got other IPs than it had.
+    pub renumbered: Counter,
     session: Mutex<Option<Weak<dyn LoadSource>>>,
 }
 
@@ -49,6 +51,7 @@ impl Default for Metrics {
             reconcile: seconds(),
             status_write: seconds(),
             conflicts: Counter::default(),
+            renumbered: Counter::default(),
             session: Mutex::default(),
         }
     }

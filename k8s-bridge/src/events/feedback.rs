@@ -1,16 +1,23 @@
 //! The handle through which reconcilers report to Events, conditions and `holdfast status`.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_k8s_status::Refusal;
+use holdfast_statemachine::Name;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 
+use super::Event;
 use super::unlisted::Unlisted;
 use crate::diagnostics::report::Report;
 use crate::events::Recorder;
+
+/// The most pairs of IPs in one Event, whose note has at most 1 KiB.
+const PAIRS_MAX: usize = 10;
 
 /// The channels through which one leader session reports to users.
 #[derive(Debug)]
@@ -76,6 +83,19 @@ impl Feedback {
         let changed = all.keys().chain(now.keys()).filter(|pool| all.get(pool) != now.get(pool)).cloned().collect();
         *all = now;
         changed
+    }
+
+    /// Warns that an owner got other IPs than it had, and counts it. Each pair is a previous IP and its replacement.
+    pub fn report_renumbering(&self, key: &Key, uid: &Name, pairs: &[(IpAddr, IpAddr)]) {
+        let mut listed: Vec<String> =
+            pairs.iter().take(PAIRS_MAX).map(|(had, has)| format!("{has} instead of {had}")).collect();
+        if pairs.len() > PAIRS_MAX {
+            listed.push(format!("and {} more", pairs.len() - PAIRS_MAX));
+        }
+
+        self.report.metrics.renumbered.inc();
+        let note = format!("got other IPs than it had: {}", listed.join(", "));
+        self.recorder.record(Event::new(key.clone(), uid.clone(), EventReason::Renumbered, note));
     }
 
     /// Forgets an object that is gone.

@@ -13,7 +13,8 @@ use holdfast_k8s_objects::{CiliumPolicy, Object};
 use holdfast_k8s_status::{Realisations, Realised};
 use holdfast_k8s_translate::{CiliumRequest, is_managed_policy, parse_cilium_request};
 use holdfast_statemachine::command::{DeleteEgress, EgressItem, PutEgress};
-use holdfast_statemachine::row::{EgressItemRow, EgressRow};
+use holdfast_statemachine::owner_kind::EgressOwner;
+use holdfast_statemachine::row::{CoolingRow, EgressItemRow, EgressRow, Holder};
 use holdfast_statemachine::{Ledger, Name, PoolId, PoolKind, Source, Waiting, pool_spec, rules};
 use serde_json::{Value, json};
 
@@ -81,7 +82,9 @@ fn resolve_request(ledger: &Ledger, policy: &CiliumPolicy) -> Option<CiliumReque
             // The pool may be a moment behind the policy.
             let is_in_pool = |named: &IpAddr| {
                 row.is_none_or(|row| {
-                    pool_spec::usable(&row.wanted).is_ok_and(|all| all.iter().any(|it| it.contains(*named)))
+                    let wanted = pool_spec::usable(&row.wanted).unwrap_or_default();
+                    // An edit that still waits has taken nothing away.
+                    row.ranges.iter().chain(&wanted).any(|it| it.contains(*named))
                 })
             };
             CiliumRequest { pool, address: address.or(named.filter(is_in_pool)) }
@@ -118,6 +121,7 @@ fn find_egress<'a>(
 
 /// The Egress of each policy that requests an IP, whether or not the ledger has it yet. Each is listed once.
 pub fn plan_egresses<'a>(ledger: &Ledger, policies: &[&'a CiliumPolicy]) -> Vec<(&'a CiliumPolicy, PutEgress)> {
+    let in_use: BTreeSet<IpAddr> = policies.iter().flat_map(|policy| policy.named_addresses()).collect();
     let (mut planned, mut names, mut requested) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
     for policy in policies {
         let Some(request) = resolve_request(ledger, policy) else { continue };
@@ -125,7 +129,7 @@ pub fn plan_egresses<'a>(ledger: &Ledger, policies: &[&'a CiliumPolicy]) -> Vec<
             continue;
         }
         let (name, uid) = find_egress(ledger, policy, &request).map_or_else(
-            || (choose_name(ledger, policy), policy.metadata.uid.clone().unwrap_or_default()),
+            || (choose_name(ledger, policy, request.address, &in_use), policy.metadata.uid.clone().unwrap_or_default()),
             |(name, row)| (name.clone(), row.uid.clone()),
         );
         if names.insert(name.clone()) {
@@ -138,17 +142,42 @@ pub fn plan_egresses<'a>(ledger: &Ledger, policies: &[&'a CiliumPolicy]) -> Vec<
     planned
 }
 
-/// An Egress of the policy's name may still hold an IP that the policy is leaving.
-fn choose_name(ledger: &Ledger, policy: &CiliumPolicy) -> Name {
-    let plain = format!("{EGRESS_PREFIX}{}", policy.metadata.name);
-    let mut name = Name::from(plain.as_str());
-    for number in 2.. {
-        if !ledger.tables().egresses().contains_key(&name) {
-            break;
-        }
-        name = format!("{plain}:{number}").into();
+/// The name of a policy's new Egress. If an IP is set aside for the policy, it is the name that gets that IP back.
+/// `named` are the IPs that policies name.
+fn choose_name(ledger: &Ledger, policy: &CiliumPolicy, address: Option<IpAddr>, named: &BTreeSet<IpAddr>) -> Name {
+    let tables = ledger.tables();
+    let former = |row: CoolingRow| match row.former {
+        Holder::Egress { name } if !tables.egresses().contains_key(&name) => Some(name),
+        _ => None,
+    };
+    let returning = if let Some(address) = address {
+        // Policies share IPs, so the IP may be set aside under the name of another.
+        tables
+            .cooling()
+            .get(&address)
+            .filter(CoolingRow::is_closed)
+            .and_then(former)
+            .filter(|name| name.starts_with(EGRESS_PREFIX))
+    } else {
+        let own = tables.cooling().iter().filter_map(|(_, row)| Some((row.since, former(row)?)));
+        own.filter(|(_, name)| EgressOwner::parse(name) == EgressOwner::CiliumPolicy(&policy.metadata.name))
+            .max()
+            .map(|(_, name)| name)
+    };
+    if let Some(name) = returning {
+        return name;
     }
-    name
+
+    // An Egress of this name may hold an IP that the policy is leaving, or shares. That of a deleted policy is replaced.
+    let is_taken = |name: &Name| {
+        tables.egresses().get(name).is_some_and(|row| {
+            policy.metadata.uid.as_ref() == Some(&row.uid)
+                || row.items.iter().any(|item| item.granted().is_none_or(|it| named.contains(&it)))
+        })
+    };
+    let plain = format!("{EGRESS_PREFIX}{}", policy.metadata.name);
+    let numbered = (2..).map(|number| Name::from(format!("{plain}:{number}")));
+    std::iter::once(Name::from(&plain)).chain(numbered).find(|name| !is_taken(name)).expect("a number is free")
 }
 
 /// The Egresses that are not planned, and whose IP no policy names. `policies` must be all of the cluster's.

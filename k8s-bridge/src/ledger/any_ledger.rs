@@ -9,7 +9,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use holdfast_statemachine as statemachine;
 use holdfast_statemachine::row::Holder;
-use holdfast_statemachine::{Change, Command, Rejection, Revision};
+use holdfast_statemachine::{Change, Command, PoolId, Rejection, Revision};
 use tokio::sync::watch;
 
 use super::{Gap, Ledger, Outcomes, Unproposed};
@@ -34,6 +34,7 @@ trait DynLedger: Send + Sync {
     fn preview(&self, command: &Command) -> Result<Vec<Change>, Rejection>;
     fn revision(&self) -> watch::Receiver<Revision>;
     fn held_before(&self, address: IpAddr) -> Option<Holder>;
+    fn recent_releases(&self, owner: &Holder) -> Vec<(IpAddr, PoolId, Holder)>;
     fn changes(&self, after: Revision, limit: usize) -> Result<Vec<Change>, Gap>;
     fn trace(&self, index: u64) -> Option<Arc<dyn Trace>>;
 }
@@ -71,6 +72,10 @@ impl<L: Ledger> DynLedger for Adapter<L> {
 
     fn held_before(&self, address: IpAddr) -> Option<Holder> {
         self.0.held_before(address)
+    }
+
+    fn recent_releases(&self, owner: &Holder) -> Vec<(IpAddr, PoolId, Holder)> {
+        self.0.recent_releases(owner)
     }
 
     fn changes(&self, after: Revision, limit: usize) -> Result<Vec<Change>, Gap> {
@@ -117,6 +122,10 @@ impl Ledger for AnyLedger {
 
     fn held_before(&self, address: IpAddr) -> Option<Holder> {
         self.0.held_before(address)
+    }
+
+    fn recent_releases(&self, owner: &Holder) -> Vec<(IpAddr, PoolId, Holder)> {
+        self.0.recent_releases(owner)
     }
 
     fn changes(&self, after: Revision, limit: usize) -> Result<Vec<Change>, Gap> {

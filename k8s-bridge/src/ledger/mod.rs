@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use holdfast_statemachine as statemachine;
 use holdfast_statemachine::row::Holder;
-use holdfast_statemachine::{Change, Command, Outcome, Rejection, Revision};
+use holdfast_statemachine::{Change, Command, Outcome, PoolId, Rejection, Revision};
 use tokio::sync::watch;
 
 use crate::diagnostics::trace::Trace;
@@ -40,6 +40,11 @@ pub trait Ledger: Clone + Send + Sync + 'static {
 
     /// The previous holder of an address, if the history still has it. Holders that were only observed do not count.
     fn held_before(&self, address: IpAddr) -> Option<Holder>;
+
+    /// The addresses that an owner recently gave up, latest first, each with its pool and the holder that it had.
+    fn recent_releases(&self, _owner: &Holder) -> Vec<(IpAddr, PoolId, Holder)> {
+        Vec::new()
+    }
 
     /// At most `limit` changes after a revision, in order.
     fn changes(&self, after: Revision, limit: usize) -> Result<Vec<Change>, Gap>;

@@ -6,12 +6,15 @@ use std::sync::Arc;
 use holdfast_statemachine as statemachine;
 use holdfast_statemachine::command::ObjectId;
 use holdfast_statemachine::row::Holder;
-use holdfast_statemachine::{Action, Change, Command, Name, Rejection, Revision, Source};
+use holdfast_statemachine::{Action, Change, Command, Mode, Name, PoolId, Rejection, Revision, Source, rules};
 use tokio::sync::watch;
 
 use crate::diagnostics::trace::Trace;
 use crate::ledger::any_ledger::AnyLedger;
 use crate::ledger::{Gap, Ledger, Outcomes, Unproposed};
+
+/// The most commands in one entry of [`TermLedger::propose_all`].
+const ENTRY_MAX: usize = 64;
 
 /// This replica no longer leads, and its leader session is about to end.
 #[derive(Debug)]
@@ -100,5 +103,27 @@ impl TermLedger {
 
     pub fn previous_holder(&self, address: IpAddr) -> Option<Holder> {
         self.ledger.held_before(address)
+    }
+
+    pub fn recent_releases(&self, owner: &Holder) -> Vec<(IpAddr, PoolId, Holder)> {
+        self.ledger.recent_releases(owner)
+    }
+
+    /// Whether addresses can be set aside and withheld: from cluster version 4, in mode `standalone`.
+    pub fn returns_addresses(&self) -> bool {
+        self.read(|ledger| {
+            let tables = ledger.tables();
+            rules::returns_addresses(tables.clock().rules)
+                && tables.adoption().is_none_or(|row| row.mode == Mode::Standalone)
+        })
+    }
+
+    /// Proposes actions in entries of a bounded size, and stops at the first entry that fails.
+    pub async fn propose_all(&self, actions: Vec<Action>) -> Result<Outcomes, Unproposed> {
+        let mut outcomes = Vec::new();
+        for entry in actions.chunks(ENTRY_MAX) {
+            outcomes.extend(self.propose(entry.to_vec()).await?);
+        }
+        Ok(outcomes)
     }
 }

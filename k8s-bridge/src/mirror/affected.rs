@@ -202,8 +202,13 @@ impl Affected {
     }
 
     fn add_event(&mut self, event: &Event) {
-        self.reasons.totals |=
-            matches!(event, Event::Put(ObjectId::Node(_)) | Event::Deleted(ObjectId::Node(_)) | Event::Rules { .. });
+        self.reasons.totals |= matches!(
+            event,
+            Event::Put(ObjectId::Node(_))
+                | Event::Deleted(ObjectId::Node(_))
+                | Event::Rules { .. }
+                | Event::Withheld { .. }
+        );
         match event {
             Event::Put(object) | Event::Deleted(object) | Event::Waits { object, .. } | Event::Met { object, .. } => {
                 self.add_object(object);
@@ -242,7 +247,10 @@ impl Affected {
                 self.add_object(&ObjectId::Node(node.clone()));
             }
             Event::Retired { pool, .. } => self.add_pool(pool),
-            Event::Cooled { address } | Event::PodsEnded { address, .. } | Event::Declined { address, .. } => {
+            Event::Cooled { address }
+            | Event::SetAside { address, .. }
+            | Event::PodsEnded { address, .. }
+            | Event::Declined { address, .. } => {
                 self.reopened.insert(*address);
             }
             Event::Retained { id, .. } => drop(self.reservations.insert(id.clone())),
@@ -259,6 +267,7 @@ impl Affected {
             | Event::Conflict(_)
             | Event::AdoptionEnded { .. }
             | Event::Witnesses { .. }
+            | Event::Withheld { .. }
             | Event::Rules { .. } => {}
         }
     }

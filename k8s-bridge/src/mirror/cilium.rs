@@ -1,11 +1,12 @@
 //! Writes the gateway of a Cilium policy.
 
+use holdfast_k8s_client::Live;
 use tokio::time::Instant;
 
 use super::pass::{Next, Part, Pass};
 use super::requests::{Failure, apply_gateway};
 use crate::gateway::GatewayStatus;
-use crate::gateway::cilium::compute_gateway_update;
+use crate::gateway::cilium::{as_policy, compute_gateway_update};
 use crate::ledger::term_ledger::TermLedger;
 
 /// The most writes in one pass while they fail with conflicts.
@@ -31,6 +32,10 @@ pub async fn write_gateway<M: Default>(ledger: &TermLedger, gateway: &GatewaySta
             Ok(written) => {
                 pass.state.reset_backoff();
                 pass.context.feedback.report.change(|state| state.spec_writes += 1);
+                let address = |live: &Live| as_policy(live)?.spec.egress_gateway.address();
+                if let Some((had, has)) = address(&live).zip(address(&written)).filter(|(had, has)| had != has) {
+                    pass.context.feedback.report_renumbering(&pass.key, &live.uid, &[(had, has)]);
+                }
                 pass.state.answered(written);
             }
             Err(Failure::Refused(after, why)) => {

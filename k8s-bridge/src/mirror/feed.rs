@@ -6,6 +6,7 @@ use std::time::Duration;
 use holdfast_k8s_objects::Kind;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_translate as translate;
+use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{self as statemachine, Change, Name, Revision};
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
@@ -136,19 +137,39 @@ impl Feed {
             self.reasons_at.get_or_insert(Instant::now() + REASON_REFRESH_DELAY);
             self.reasons.merge(std::mem::take(&mut affected.reasons));
         }
-        affected.reservations.iter().for_each(|id| self.queues.queue_write(&Key::stateful_set(id)));
+        for key in affected.reservations.iter().map(Key::stateful_set) {
+            self.queues.queue_write(&key);
+            self.queues.queue_record(&key);
+        }
         self.queues.reconcile.add_all(affected.pods_to_reconcile(&self.ledger));
-        self.queues.mirror.add_all(affected.keys(&self.ledger));
+
+        let keys = affected.keys(&self.ledger);
+        // A claim's IPs can change once its last attachment has ended.
+        self.queues.reconcile.add_all(keys.iter().filter(|key| key.kind == Kind::IpamClaim).cloned());
+        self.queues.mirror.add_all(keys);
     }
 
     /// Queues the unchanged objects whose desired actions differ after these ledger changes.
     fn queue_reconciles(&self, changes: &[Change]) {
         let has = |is: fn(&statemachine::Event) -> bool| changes.iter().any(|change| is(&change.event));
         if has(|event| matches!(event, statemachine::Event::Rules { .. })) {
-            for kind in [Kind::IpPool, Kind::ExternalIpPool, Kind::Node, Kind::Pod, Kind::Egress, Kind::IpamClaim] {
+            for kind in [
+                Kind::IpPool,
+                Kind::ExternalIpPool,
+                Kind::Node,
+                Kind::Pod,
+                Kind::StatefulSet,
+                Kind::Egress,
+                Kind::IpamClaim,
+            ] {
                 self.queues.reconcile.add_all(self.objects.cache.keys(kind));
             }
             self.queues.cilium.notify_one();
+        }
+        for change in changes {
+            if let statemachine::Event::Granted { holder: Holder::Egress { name }, .. } = &change.event {
+                self.queues.queue_record(&Key::egress(name));
+            }
         }
         if has(|event| matches!(event, statemachine::Event::Fenced { .. })) {
             let mut pods = self.objects.cache.list(Kind::Pod);

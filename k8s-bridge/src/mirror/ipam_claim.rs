@@ -26,6 +26,12 @@ pub async fn write_claim_status(ledger: &TermLedger, pass: &mut Pass<Option<Valu
     let is_as_written = pass.state.written.as_ref().is_some_and(|it| it.resource_version == live.resource_version);
     let current = pass.state.extra.as_ref().filter(|_| is_as_written).unwrap_or(&live.status);
     let (id, refusal) = (StatefulSetId::for_claim(&key.namespace, &key.name), pass.context.feedback.refusal(&key));
+    let is_reconciled = pass.context.queues.reconciled_claims.contains(&key, &live.resource_version);
+    if live.has_user_written_ips() && refusal.is_none() && !is_reconciled {
+        // The reconciler must see the user's IPs first. It then queues the claim again.
+        return Next::UpToDate;
+    }
+
     let now = time_of(Timestamp::now().as_second());
     let wanted =
         ledger.read(|it| claim_status(it, (&id, &live.uid), refusal.as_ref(), (current, live.generation), &now));

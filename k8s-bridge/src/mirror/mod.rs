@@ -15,6 +15,8 @@
 //! | `spec_refusal` | why the API server rejected a spec update |
 //! | `other_writer` | identifies another field manager |
 //! | `reservations` | creates, updates and deletes Reservations |
+//! | `records` | writes the annotation from which a restore learns an object's IPs |
+//! | `renumbering` | finds the IPs that differ from those that their owner had |
 
 mod affected;
 mod cilium;
@@ -23,6 +25,8 @@ mod ipam_claim;
 mod object_state;
 mod other_writer;
 mod pass;
+mod records;
+mod renumbering;
 mod requests;
 mod reservations;
 mod spec_refusal;
@@ -38,6 +42,7 @@ mod tests;
 
 pub use feed::Feed;
 pub use pass::{Context, Next, Pass};
+pub use records::RecordWriter;
 pub use requests::{Failure, put_status};
 pub use reservations::Reservations;
 pub use standalone::Standalone;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_k8s_client::{
-    Absent, CiliumPolicies, Egresses, ExternalIpPools, IpPools, IpamClaims, Live, REQUEST_TIMEOUT, Watchable, Watched,
-    cause, or_absent,
+    Absent, CiliumPolicies, Egresses, ExternalIpPools, IpPools, IpamClaims, Live, Pods, REQUEST_TIMEOUT, StatefulSets,
+    Watchable, Watched, cause, or_absent,
 };
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::{FIELD_MANAGER, Kind};
@@ -72,6 +72,43 @@ pub async fn patch_spec(client: &Client, key: &Key, version: &str, fields: &Valu
         or_absent::<Watched<Egresses>, _>(answer, &(), &key.name)
     };
     Ok(await_response(answer).await?.live)
+}
+
+/// Sets or removes an annotation of the StatefulSet, Pod or IPAMClaim with this UID.
+///
+/// The status subresource of a built-in kind accepts annotations. With it, the controller needs no permission to change
+/// what a workload runs.
+pub async fn patch_annotation(
+    client: &Client,
+    key: &Key,
+    uid: &str,
+    annotation: &str,
+    value: Option<&str>,
+) -> Result<(), Failure> {
+    async fn patch<T: Watchable>(api: Api<Watched<T>>, key: &Key, body: Value) -> Result<(), Failure>
+    where
+        Watched<T>: Resource<DynamicType = ()>,
+    {
+        let params = PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() };
+        let body = Patch::Merge(body);
+        let answer = async {
+            let answer = if T::KIND.is_optional() {
+                api.patch(&key.name, &params, &body).await
+            } else {
+                api.patch_status(&key.name, &params, &body).await
+            };
+            or_absent::<Watched<T>, _>(answer, &(), &key.name)
+        };
+        await_response(answer).await.map(drop)
+    }
+
+    let body = json!({"metadata": {"uid": uid, "annotations": {annotation: value}}});
+    match key.kind {
+        Kind::StatefulSet => patch::<StatefulSets>(Api::namespaced(client.clone(), &key.namespace), key, body).await,
+        Kind::Pod => patch::<Pods>(Api::namespaced(client.clone(), &key.namespace), key, body).await,
+        Kind::IpamClaim => patch::<IpamClaims>(Api::namespaced(client.clone(), &key.namespace), key, body).await,
+        _ => Err(Failure::Unavailable(None, "annotations are not written on this kind".to_owned())),
+    }
 }
 
 /// Applies `spec.egressGateway` to a Cilium policy, if the policy still has this version. So the late request of a deposed

@@ -62,6 +62,11 @@ impl Reconciler {
 
     /// Queues a lane's unlisted objects for a deletion check.
     pub fn queue_deletion_checks(&self, lane: Lane) {
+        let naming = self.list_naming_objects().into_iter();
+        self.queues
+            .reconcile
+            .add_all(naming.filter(|key| Lane::of(key.kind) == lane && key.kind != Kind::CiliumPolicy));
+
         let mut missing = self.find_unlisted();
         missing.retain(|key| Lane::of(key.kind) == lane);
         if !missing.is_empty() {

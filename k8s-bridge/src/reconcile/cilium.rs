@@ -1,6 +1,6 @@
 //! Reconciles the Cilium policies into Egresses of the ledger. `mirror/cilium.rs` writes the policies.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -45,7 +45,11 @@ impl Reconciler {
                     self.feedback.forget_object(deleted);
                 }
                 versions = policies.iter().map(|(key, live)| (key.clone(), live.resource_version.clone())).collect();
-                self.propose_policy_egresses(&policies, gateway.is_some()).await;
+                let naming = self.list_naming_objects().into_iter().filter(|key| key.kind == Kind::CiliumPolicy);
+                let keys: BTreeSet<Key> = naming.chain(versions.keys().cloned()).collect();
+                if self.protect_addresses(&Vec::from_iter(keys)).await.is_ok_and(|is_protected| is_protected) {
+                    self.propose_policy_egresses(&policies, gateway.is_some()).await;
+                }
             }
             if timeout(RESYNC_INTERVAL, self.queues.cilium.notified()).await.is_err() {
                 self.queues.mirror.add_all(versions.keys().cloned());

@@ -156,7 +156,10 @@ impl Reconciler {
 
     fn compute_desired_for(&self, key: Key, live: &Arc<Live>) -> Option<Desired> {
         let (actions, unread) = self.translate_object(&key, live).unwrap_or_default();
-        let actions = self.build_import_action(live).into_iter().chain(actions);
+        let import = self.build_import_action(live);
+        let retention = self.build_retention_action(&key, live, import.is_some());
+        // The identity comes first, because the Pod's own action may release its addresses.
+        let actions = import.into_iter().chain(retention).chain(actions);
         if let Some(desired) = Desired::from_actions(key.clone(), Some(live.clone()), actions, unread) {
             return Some(desired);
         }
@@ -166,6 +169,8 @@ impl Reconciler {
         let gone = self
             .ledger
             .recorded_uid(&object)
+            // A new StatefulSet or IPAMClaim inherits the reservation, once its input is complete.
+            .filter(|_| !(matches!(object, ObjectId::Reservation(_)) && self.ledger.returns_addresses()))
             .filter(|uid| *uid != live.uid && !self.has_grants_outside_reservations(&key, uid))?;
         Desired::from_actions(key, None, [build_deletion(object, gone)], Vec::new())
     }
@@ -227,6 +232,12 @@ impl Reconciler {
         node.is_some_and(|node| self.ledger.read(|it| it.tables().nodes().get(node).is_some_and(|row| row.fenced)))
     }
 
+    /// Whether a StatefulSet holds addresses, and its Namespace may be what names their pools.
+    fn holds_addresses_by_namespace(&self, key: &Key, object: &Object) -> bool {
+        let (Object::StatefulSet(set), Some(ObjectId::Reservation(id))) = (object, key.object()) else { return false };
+        translate::needs_namespace(set) && self.ledger.read(|ledger| !ledger.holdings_from(&id, 0, 1).is_empty())
+    }
+
     /// An object's actions and invalid annotations. An object that cannot be parsed or translated is refused.
     fn translate_object(&self, key: &Key, live: &Live) -> Option<(Vec<Action>, Vec<FieldProblem>)> {
         let object = match &live.object {
@@ -237,7 +248,17 @@ impl Reconciler {
             }
         };
         let namespace = self.objects.cache.namespace(&key.namespace);
-        let accepted = self.ledger.read(|ledger| Accepted::of(ledger.tables(), object));
+        if namespace.is_none() && self.holds_addresses_by_namespace(key, object) {
+            // The Namespace's watch is behind. Its event queues the object again.
+            return None;
+        }
+
+        let follows_claims = key.kind == Kind::IpamClaim && self.ledger.returns_addresses();
+        let accepted = if follows_claims {
+            Accepted::default()
+        } else {
+            self.ledger.read(|ledger| Accepted::of(ledger.tables(), object))
+        };
         let translated = match translate::translate_among(accepted, object, namespace.as_ref(), &*self.objects) {
             Ok(translated) => translated,
             Err(problems) => {
@@ -277,6 +298,9 @@ impl Reconciler {
                     Refusal { reason: (&not_yet).into(), message: not_yet.to_string(), generation: live.generation };
                 self.record_refusal(key, live, refusal);
                 return None;
+            }
+            (Some(Action::Reserve(reserve)), Object::IpamClaim(_)) if follows_claims => {
+                return Some((self.plan_claim(key, live, reserve), translated.unread));
             }
             (Some(action), _) => Some(action),
             (None, _) => {

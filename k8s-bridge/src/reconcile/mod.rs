@@ -1,7 +1,10 @@
 //! Reconciles objects into the ledger: reads the latest state of both, and proposes the difference.
 //!
 //! - Desired state: `desired` translates objects into actions, and `readiness` decides whether a Node is ready.
-//!   `import` adds the addresses that Pods have from another IPAM.
+//!   `import` adds the addresses that Pods have from another IPAM. `ipam_claims` decides which IPs a claim requests, and
+//!   `retained_pods` whether a Pod's IPs outlive it.
+//! - Before any allocation: `recorded` sets aside the IPs that returning objects record, and `named_addresses`
+//!   withholds those that other objects name.
 //! - Lost Pods: `lost_pods` records deleted Pods whose containers may still be running.
 //! - Proposals: `proposals` previews the actions, and proposes those that cannot release an address in use.
 //! - Safety checks: `addresses_at_risk` finds addresses that a Pod may use before any watch reports it. `pod_checks`
@@ -10,22 +13,26 @@
 //! - Reporting: `outcomes` reports what the ledger rejects.
 //!
 //! `pass` runs one loop per lane. The loop never blocks on the API server; safety checks run concurrently with it.
-//! `reconciler` holds the shared state. `services` releases the load-balancer IPs of Services, which the ledger only
-//! imports. `cilium` has its own loop, because Cilium's policies share IPs.
+//! `reconciler` holds the shared state. `services` has its own watch, and `cilium` its own loop, because Cilium's
+//! policies share IPs.
 
 mod absence;
 mod addresses_at_risk;
 mod cilium;
 mod desired;
 mod import;
+mod ipam_claims;
 mod lost_pods;
+mod named_addresses;
 mod outcomes;
 mod pass;
 mod pod_checks;
 mod proposals;
 mod readiness;
 mod reconciler;
-mod seen_set;
+mod recorded;
+mod retained_pods;
+
 mod services;
 #[cfg(test)]
 mod tests;
@@ -33,4 +40,5 @@ mod unobserved_pods;
 
 pub use readiness::Readiness;
 pub use reconciler::Reconciler;
+pub use recorded::{filter_preferences, limit_to_tenant};
 pub use services::Services;

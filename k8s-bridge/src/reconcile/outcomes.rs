@@ -35,9 +35,24 @@ impl Reconciler {
         match &live.object {
             Ok(Object::Pod(pod)) => self.warn_if_address_unused(&desired.key, live, pod),
             Ok(Object::IpPool(_)) => self.queue_pods_for_import(&desired.key, live),
+            Ok(Object::IpamClaim(claim)) => self.record_reconciled_claim(&desired.key, live, claim),
             _ => {}
         }
         self.warn_holders(&desired.key, &desired.action);
+        self.queues.queue_record(&desired.key);
+    }
+
+    /// Warns the holders of the addresses that these commands withhold.
+    pub(super) fn warn_holders_of_named(&self, actions: &[Action]) {
+        for action in actions {
+            let held = self.ledger.read(|ledger| ledger.list_held_withheld(action));
+            if let Some(pool) = held
+                .first()
+                .and_then(|(address, ..)| self.ledger.read(|ledger| ledger.pool_with(*address).map(Key::pool)))
+            {
+                self.warn_holders(&pool, action);
+            }
+        }
     }
 
     /// Warns the holders of addresses that this pool or Node withholds. For a holder that is no Kubernetes object, the
@@ -111,6 +126,9 @@ impl Reconciler {
         self.misaddressed.remove(key);
         self.unobserved_pods.remove(key);
         self.importing.remove(key);
+        self.cleared_claims.remove(key);
+        self.queues.read_records.remove(key);
+        self.queues.reconciled_claims.remove(key);
         self.feedback.forget_object(key);
         self.queues.queue_write(key);
     }

@@ -1,5 +1,6 @@
 //! The reconcile loop: each pass handles all due keys of a lane as one batch.
 
+use holdfast_k8s_objects::Kind;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::lane::Lane;
 use tokio::time::Instant;
@@ -29,7 +30,16 @@ impl Reconciler {
     /// its Pods have been looked up in the API server.
     pub async fn reconcile_keys(&self, keys: Vec<Key>) -> Result<(), Deposed> {
         let began = Instant::now();
-        let (lost, mut desired) = self.compute_desired(keys).await;
+        let is_protected = self.protect_addresses(&keys).await?;
+        let (lost, mut desired) = self.compute_desired(keys.clone()).await;
+        if !is_protected {
+            // Deletions and Nodes allocate nothing. They go on, because they may be what frees the disks or moves an IP.
+            desired.retain(|it| it.live.is_none() || it.key.kind == Kind::Node);
+            for key in keys {
+                self.queues.reconcile.retry(key);
+            }
+        }
+
         let unrecorded = self.record_lost_pods(lost).await?;
         desired.retain(|desired| !unrecorded.contains(&desired.key));
         let mut desired = desired.into_iter().peekable();

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use super::pod_checks::PodChecks;
 use super::readiness::Readiness;
-use super::seen_set::SeenSet;
+use crate::watch::{LaneQueues, Objects, SeenSet, WorkQueues};
+
 use crate::events::feedback::Feedback;
 use crate::ledger::term_ledger::TermLedger;
-use crate::watch::{LaneQueues, Objects, WorkQueues};
 
 /// Reconciles objects into the ledger, during one leader session.
 pub struct Reconciler {
@@ -26,6 +26,8 @@ pub struct Reconciler {
     pub(super) unobserved_pods: SeenSet,
     /// Pools for which all Pods have been queued for import.
     pub(super) importing: SeenSet,
+    /// IPAMClaims whose empty `status.ips` has been acted on.
+    pub(super) cleared_claims: SeenSet,
 }
 
 impl Reconciler {
@@ -47,6 +49,7 @@ impl Reconciler {
             misaddressed: SeenSet::default(),
             unobserved_pods: SeenSet::default(),
             importing: SeenSet::default(),
+            cleared_claims: SeenSet::default(),
         }
     }
 }

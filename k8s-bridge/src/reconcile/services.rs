@@ -1,22 +1,31 @@
-//! Load-balancer IPs of Services that belong to an ExternalIPPool. They are imported on the first start and held until
-//! the Service is deleted. The bridge allocates no new ones.
+//! The IPs of Services. Their LoadBalancer and external IPs are withheld from the pools.
+//!
+//! Those that Antrea allocated from an ExternalIPPool are also imported on the first start, and held until the Service
+//! is deleted. The bridge allocates no new ones.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_k8s_client::{list_all, pause};
+use futures::StreamExt;
+use holdfast_k8s_client::{Backoff, list_all, pause};
+use holdfast_statemachine::address_user::{AddressUser, UserKind};
 use holdfast_statemachine::adopt::{AdoptItem, AdoptedBy};
 use holdfast_statemachine::command::{Owner, OwnerRef, ReleaseGrant};
 use holdfast_statemachine::row::{Holder, PoolId, PoolKind};
 use holdfast_statemachine::{Action, Name, Source, address};
 use k8s_openapi::api::core::v1::Service;
+use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Client, ResourceExt};
 use tracing::warn;
 
+use super::named_addresses::plan_withholding_all;
+use super::reconciler::Reconciler;
 use crate::diagnostics::report::Report;
-use crate::ledger::term_ledger::TermLedger;
+use crate::ledger::Unproposed;
+use crate::ledger::term_ledger::{Deposed, TermLedger};
 
 /// The most releases in one entry.
 const ENTRY_MAX: usize = 200;
@@ -33,6 +42,9 @@ pub struct Services {
     client: Client,
     report: Arc<Report>,
 }
+
+/// The LoadBalancer and external IPs of each Service that has any.
+type NamedByServices = BTreeMap<AddressUser, Vec<IpAddr>>;
 
 /// A load-balancer address.
 struct LoadBalancer {
@@ -55,6 +67,79 @@ impl Services {
             Some(AdoptItem::Address { pool: it.pool?, address: it.address, by })
         };
         self.list_load_balancers().await.into_iter().filter_map(item).collect()
+    }
+
+    /// Withholds the IPs of the existing Services. Retries until that succeeds.
+    pub async fn withhold_listed(&self) -> Result<(), Deposed> {
+        for failures in (0..).take_while(|_| self.ledger.returns_addresses()) {
+            let named = self.list_services(list_named_addresses).await.into_iter().collect();
+            match self.withhold(named).await {
+                Ok(_) => break,
+                Err(Unproposed::NotLeader) => return Err(Deposed),
+                Err(_) => tokio::time::sleep(pause(failures)).await,
+            }
+        }
+        Ok(())
+    }
+
+    /// Withholds the IPs of Services as they change, from cluster version 4 on, until the future is dropped.
+    pub async fn run_watch(self, reconciler: Arc<Reconciler>) {
+        let mut revision = self.ledger.revision();
+        while !self.ledger.returns_addresses() {
+            if revision.changed().await.is_err() {
+                return std::future::pending().await;
+            }
+        }
+
+        let events =
+            watcher(Api::<Service>::all(self.client.clone()), watcher::Config::default()).backoff(Backoff::default());
+        let mut events = pin!(events);
+        let mut named = NamedByServices::new();
+        let mut is_listed = false;
+        while let Some(event) = events.next().await {
+            let is_changed = match event {
+                Ok(watcher::Event::Init) => {
+                    named.clear();
+                    is_listed = false;
+                    false
+                }
+                Ok(watcher::Event::InitApply(service) | watcher::Event::Apply(service)) => {
+                    match list_named_addresses(&service) {
+                        Some((user, addresses)) => named.insert(user, addresses.clone()) != Some(addresses),
+                        None => named.remove(&to_user(&service)).is_some(),
+                    }
+                }
+                Ok(watcher::Event::Delete(service)) => named.remove(&to_user(&service)).is_some(),
+                Ok(watcher::Event::InitDone) => {
+                    is_listed = true;
+                    true
+                }
+                // The watcher lists again.
+                Err(watcher::Error::WatchError(status)) if status.code == 410 => false,
+                Err(error) => {
+                    warn!(%error, "failed to watch Services; retrying with backoff");
+                    self.report.failed(&format_args!("Services: {error}"));
+                    false
+                }
+            };
+
+            for failures in (0..).take_while(|_| is_changed && is_listed) {
+                match self.withhold(named.clone()).await {
+                    Ok(actions) => {
+                        reconciler.warn_holders_of_named(&actions);
+                        break;
+                    }
+                    Err(_) => tokio::time::sleep(pause(failures)).await,
+                }
+            }
+        }
+    }
+
+    /// Returns the commands that it took.
+    async fn withhold(&self, named: NamedByServices) -> Result<Vec<Action>, Unproposed> {
+        let actions = self.ledger.read(|ledger| plan_withholding_all(ledger, UserKind::Service, named));
+        self.ledger.propose_all(actions.clone()).await.inspect_err(|error| self.report.failed(error))?;
+        Ok(actions)
     }
 
     /// Releases the addresses of deleted Services, until the future is dropped.
@@ -101,10 +186,14 @@ impl Services {
     }
 
     async fn list_load_balancers(&self) -> Vec<LoadBalancer> {
+        self.list_services(parse_load_balancers).await
+    }
+
+    async fn list_services<I: IntoIterator>(&self, parse: fn(&Service) -> I) -> Vec<I::Item> {
         let services = Api::<Service>::all(self.client.clone());
         let mut failures = 0;
         loop {
-            match list_all(&services, parse_load_balancers).await {
+            match list_all(&services, parse).await {
                 Ok(found) => return found,
                 Err(error) => {
                     warn!(error = error.to_string(), "failed to list Services; retrying");
@@ -115,6 +204,24 @@ impl Services {
             }
         }
     }
+}
+
+fn to_user(service: &Service) -> AddressUser {
+    AddressUser::new(UserKind::Service, service.namespace().unwrap_or_default().into(), service.name_any().into())
+}
+
+/// `None` if the Service has neither a LoadBalancer nor an external IP.
+fn list_named_addresses(service: &Service) -> Option<(AddressUser, Vec<IpAddr>)> {
+    let spec = service.spec.as_ref();
+    let external = spec.into_iter().flat_map(|spec| spec.external_ips.iter().flatten());
+    let requested = spec
+        .filter(|spec| spec.type_.as_deref() == Some("LoadBalancer"))
+        .and_then(|spec| spec.load_balancer_ip.as_ref());
+
+    let addresses = external.chain(requested).filter_map(|text| address::parse(text).ok());
+    let addresses: Vec<IpAddr> =
+        addresses.chain(parse_load_balancers(service).into_iter().map(|it| it.address)).collect();
+    (!addresses.is_empty()).then(|| (to_user(service), addresses))
 }
 
 fn parse_load_balancers(service: &Service) -> Vec<LoadBalancer> {

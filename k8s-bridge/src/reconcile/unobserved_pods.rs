@@ -162,7 +162,7 @@ impl Reconciler {
         let pods = Api::<Watched<Pods>>::namespaced(self.objects.client.clone(), namespace);
         let found = list_all(&pods, |pod| {
             let key = pod.key();
-            let (set, ordinal) = parse_pod_name(&key.name)?;
+            let (set, ordinal) = translate::split_pod_name(&key.name)?;
             let (id, held) =
                 at_risk.get_key_value(&StatefulSetId { namespace: namespace.clone(), name: set.into() })?;
             self.match_running_pod(&pod.live, key, (id, ordinal), held.get(&ordinal)?)
@@ -184,26 +184,5 @@ impl Reconciler {
         let is_rolled_out = !matches!(set, Some(Action::Reserve(reserve)) if !reserve.spec.rolled_out);
         let bind = translate::member(object, namespace.as_ref(), (id.clone(), ordinal), held, is_rolled_out)?;
         Some(FoundPod { id: id.clone(), key, bind })
-    }
-}
-
-/// The StatefulSet and the ordinal in a Pod's name, if a StatefulSet's controller would write the name like this.
-fn parse_pod_name(pod: &str) -> Option<(&str, u32)> {
-    let (set, text) = pod.rsplit_once('-')?;
-    let ordinal: u32 = text.parse().ok()?;
-    (!set.is_empty() && ordinal.to_string() == text).then_some((set, ordinal))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::parse_pod_name;
-
-    #[test]
-    fn only_a_name_that_the_controller_gives_has_an_ordinal() {
-        assert_eq!(parse_pod_name("web-0"), Some(("web", 0)));
-        assert_eq!(parse_pod_name("web-1-17"), Some(("web-1", 17)));
-        for other in ["web-", "web-01", "web-+1", "web-a", "web", "web1", "-1", "web-4294967296"] {
-            assert_eq!(parse_pod_name(other), None, "{other}");
-        }
     }
 }

@@ -22,7 +22,8 @@ use holdfast_statemachine::{Action, Name, PoolId, Source, rules};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
-use super::claims::{Claims, PoolClaims};
+use super::absent_owners::AbsentOwners;
+use super::claims::{Claims, PoolClaims, claimed_addresses};
 use super::ended::SessionEnd;
 use super::prerequisites::Unfit;
 use super::restored::Restored;
@@ -39,6 +40,9 @@ use crate::watch::Objects;
 const ENTRY_MAX: usize = 200;
 /// How long a new cluster may take to raise its version. The leader polls the members twice a second.
 const VERSION_WAIT: Duration = Duration::from_secs(2);
+/// The same for a restored cluster, in which more is at stake.
+const RESTORED_VERSION_WAIT: Duration = Duration::from_secs(15);
+
 const OPTIONAL_LIST_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Runs adoption during one leader session.
@@ -72,6 +76,13 @@ impl Adoption {
         let is_restored = self.claims().is_restored();
         self.wait_for_cluster_version().await;
         self.wait_for_optional_kinds().await;
+
+        let protects_absent = is_restored && self.ledger.returns_addresses();
+        if protects_absent {
+            self.set_aside_for_absent(|absent| absent.plan_for_egresses()).await?;
+        } else if is_restored && self.mode == Mode::Standalone {
+            warn!("the IPs of absent owners are freed, because the restored ledger stays below cluster version 4");
+        }
         if is_restored {
             for release in self.claims().release_outdated_ipam_claims() {
                 self.propose_with_retry(release).await?;
@@ -94,13 +105,17 @@ impl Adoption {
         }
         if is_restored {
             self.update_egress_nodes(reconciler, &items[3]).await?;
-            self.adopt_after_restore(items, &mut passed_over).await?;
+            self.adopt_after_restore(items.clone(), &mut passed_over).await?;
+            if protects_absent {
+                self.set_aside_for_absent_workloads(items, &mut passed_over).await?;
+            }
             self.delete_vanished_egresses(reconciler).await?;
             // Ranges that a pool kept only for the claims are leaving again.
             self.update_pools().await?;
         } else {
             self.adopt_claims(&items.concat(), &mut passed_over).await?;
         }
+        self.protect_listed_addresses(reconciler, services).await?;
         self.propose(Adopt::End).await?;
         // A leader that is deposed before this does not know the result, and the next one repeats the adoption.
         self.feedback.report.change(|state| state.passed_over = passed_over);
@@ -109,16 +124,67 @@ impl Adoption {
         Ok(())
     }
 
-    /// A new cluster begins at version 1, which would refuse exclusions and give out the addresses of Nodes.
+    /// Proposes the commands that set aside the addresses of absent owners.
+    async fn set_aside_for_absent(&self, plan: impl FnOnce(AbsentOwners<'_>) -> Vec<Action>) -> Result<(), Deposed> {
+        for action in self.ledger.read(|ledger| plan(AbsentOwners { ledger, cache: &self.objects.cache })) {
+            if let Action::SetAside(items) = &action {
+                info!(addresses = items.len(), "setting aside the IPs of owners that are missing after the restore");
+            }
+            if let Some(why) = self.propose_with_retry(action).await? {
+                warn!(why, "failed to set aside the IPs of missing owners");
+            }
+        }
+        Ok(())
+    }
+
+    /// A running Pod may have an address of an absent owner, so the claims of those Pods are adopted again afterwards.
+    async fn set_aside_for_absent_workloads(
+        &self,
+        [used, running, _, external]: [Vec<AdoptItem>; 4],
+        passed_over: &mut PassedOver,
+    ) -> Result<(), Deposed> {
+        let load_balancers = external.iter().flat_map(claimed_addresses).map(|(_, address)| address).collect();
+        self.set_aside_for_absent(|absent| absent.plan_for_workloads(&load_balancers)).await?;
+
+        let mut in_use = [used, running].concat();
+        self.ledger.read(|ledger| {
+            in_use.retain(|item| {
+                claimed_addresses(item).iter().all(|(_, it)| ledger.tables().cooling().contains_key(it))
+            });
+        });
+        if in_use.is_empty() { Ok(()) } else { self.adopt_claims(&in_use, passed_over).await }
+    }
+
+    /// Withholds and sets aside what the listed objects name and record, before waiters and Pods get any address.
+    async fn protect_listed_addresses(&self, reconciler: &Reconciler, services: &Services) -> Result<(), Deposed> {
+        let kinds = [Kind::StatefulSet, Kind::Pod, Kind::IpamClaim, Kind::CiliumPolicy];
+        let keys: Vec<Key> = kinds.into_iter().flat_map(|kind| self.objects.cache.keys(kind)).collect();
+
+        let mut failures = 0;
+        while !reconciler.protect_addresses(&keys).await? {
+            sleep(pause(failures)).await;
+            failures += 1;
+        }
+        services.withhold_listed().await
+    }
+
+    /// A new cluster begins at version 1, which would refuse exclusions and give out the addresses of Nodes. A restored
+    /// one has the backup's version, which may be too low to set addresses aside.
     async fn wait_for_cluster_version(&self) {
+        let is_restored = self.claims().is_restored() && self.mode == Mode::Standalone;
         let is_settled = || {
-            self.ledger
-                .read(|it| rules::avoids_conflicts(it.tables().clock().rules) || it.tables().settings().rules_hold == 1)
+            self.ledger.read(|it| {
+                let version = it.tables().clock().rules;
+                let is_enough =
+                    if is_restored { rules::returns_addresses(version) } else { rules::avoids_conflicts(version) };
+                is_enough || (1..=version).contains(&it.tables().settings().rules_hold)
+            })
         };
+
         let mut revision = self.ledger.revision();
         let settled = async { while !is_settled() && revision.changed().await.is_ok() {} };
         // A member that is down or older holds the version back.
-        timeout(VERSION_WAIT, settled).await.ok();
+        timeout(if is_restored { RESTORED_VERSION_WAIT } else { VERSION_WAIT }, settled).await.ok();
     }
 
     /// Waits for the lists of IPAMClaims, Cilium policies and, from cluster version 2, networks, in mode `standalone`.

@@ -28,7 +28,7 @@ use crate::events::reminders::Reminders;
 use crate::events::{self, Recorder};
 use crate::gateway::{BgpController, GatewayStatus, Source, Tracker};
 use crate::ledger::term_ledger::TermLedger;
-use crate::mirror::{Context, Feed, Reservations, Standalone};
+use crate::mirror::{Context, Feed, RecordWriter, Reservations, Standalone};
 use crate::pods::PodView;
 use crate::reconcile::{Readiness, Reconciler, Services};
 use crate::watch::{Informer, Objects, WatchEvent, WorkQueues};
@@ -75,7 +75,7 @@ impl LeaderSession {
         let mut tasks = Tasks::default();
         tasks.spawn(events::write(events, session.objects.clone(), report.clone()));
         tasks.spawn(session.build_feed().with_gateway(options.gateway.clone()).run());
-        tasks.spawn(session.build_services().run());
+
         tasks.spawn(session.build_duplicate_monitor().run());
         LeaderSession::spawn_safety_checks(&mut tasks, &reconciler);
         let source = options.gateway.clone().map(Source::new);
@@ -94,6 +94,11 @@ impl LeaderSession {
             }
         }
         tasks.spawn(session.run_reservation_writer(&lists));
+        tasks.spawn(session.build_services().run());
+        if options.mode == Mode::Standalone {
+            tasks.spawn(session.build_services().run_watch(reconciler.clone()));
+            tasks.spawn(session.build_record_writer().run());
+        }
         tasks.spawn(session.run_reminders(&lists, options.recheck_period));
         let placement = lists.iter().filter(|list| Lane::of(list.kind) == Lane::Placement).cloned().collect();
         let (policies, gateway) = (reconciler.clone(), findings.clone());
@@ -170,6 +175,10 @@ impl LeaderSession {
                 reservations.run().await;
             }
         }
+    }
+
+    fn build_record_writer(&self) -> RecordWriter {
+        RecordWriter::new(self.ledger.clone(), self.objects.clone(), self.queues.clone(), self.feedback.clone())
     }
 
     fn build_duplicate_monitor(&self) -> DuplicateMonitor {

@@ -8,6 +8,7 @@
 //! | `await_prerequisites` | waits for them, or fails if adoption has never run |
 //! | `claims`, `optional_kinds` | collect existing allocations from Kubernetes objects |
 //! | `restored` | compares them with a restored ledger |
+//! | `absent_owners` | sets aside the addresses of a restored ledger whose owners are missing |
 //! | `waiting_pools` | finds what blocks the claimed ranges of a restored ledger |
 //! | `adoption` | imports the claims, on the first start and after a restore |
 //! | `lane_session` | runs one lane for one term |
@@ -18,6 +19,7 @@
 //!
 //! This is the only folder that uses both `reconcile` and `mirror`.
 
+mod absent_owners;
 mod adoption;
 mod await_prerequisites;
 mod claims;

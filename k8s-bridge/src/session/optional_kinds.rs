@@ -60,7 +60,9 @@ impl Claims<'_> {
             let held = self.ledger.read(|ledger| ledger.claim_addresses(&id));
             let has_other_address =
                 !is_claim_unallocated(&live.status) && list_claim_addresses(&live).iter().any(|it| !held.contains(it));
-            (uid != live.uid || has_other_address).then_some(Action::ReleaseReservation(ReleaseReservation { id, uid }))
+            // From cluster version 4, the IPs of a previous claim are set aside for its successor instead.
+            let is_previous = uid != live.uid && !self.ledger.returns_addresses();
+            (is_previous || has_other_address).then_some(Action::ReleaseReservation(ReleaseReservation { id, uid }))
         };
         self.cache.list(Kind::IpamClaim).into_iter().filter_map(release).collect()
     }

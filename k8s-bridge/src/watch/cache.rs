@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use holdfast_k8s_client::Live;
 use holdfast_k8s_objects::key::Key;
-use holdfast_k8s_objects::{Kind, Namespace, Network, Object};
+use holdfast_k8s_objects::{Kind, Namespace, Network, Object, Pod};
 use holdfast_k8s_translate::{self as translate, ObjectLookup, Remains};
 use holdfast_statemachine::Name;
 use parking_lot::RwLock;
@@ -166,6 +166,21 @@ impl Cache {
             used.flat_map(|(key, pod)| translate::named_and_used(pod).into_iter().map(move |it| (it, key.clone())))
                 .collect()
         })
+    }
+
+    /// The Pods of a Namespace for which `select` returns something, oldest first.
+    pub fn find_pods<T>(&self, namespace: &Name, select: impl Fn(&Pod) -> Option<T>) -> Vec<(Arc<Live>, T)> {
+        let mut found: Vec<_> = self.read(|seen| {
+            let pods = Self::iter_from_namespace(seen, Kind::Pod, namespace)
+                .take_while(|(key, _)| key.namespace == *namespace);
+            let selected = pods.filter_map(|(_, live)| match &live.object {
+                Ok(Object::Pod(pod)) => select(pod).map(|it| (pod.metadata.creation_timestamp, live.clone(), it)),
+                _ => None,
+            });
+            selected.collect()
+        });
+        found.sort_by_key(|(created, ..)| *created);
+        found.into_iter().map(|(_, live, it)| (live, it)).collect()
     }
 
     /// Each IP that several Pods report, once per Pod.

@@ -157,6 +157,7 @@ impl Informer {
         } else {
             self.objects.cache.delete(key.clone(), live);
         }
+        self.queue_claims_of(Some(live));
         self.queue_affected(key, None);
     }
 

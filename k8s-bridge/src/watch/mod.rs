@@ -10,6 +10,7 @@
 //! | `queue` | a deduplicating, delaying work queue |
 //! | `lane_queues` | one such queue for each lane |
 //! | `work_queues` | the queues for reconciling, status writes and Reservations |
+//! | `seen_set` | the objects that a step has handled |
 //! | `objects` | cached and live reads |
 //! | `relist_backoff` | backoff between relists |
 //! | `watch_event` | informer events for the Egress gateway |
@@ -26,6 +27,7 @@ mod objects;
 mod optional;
 mod queue;
 mod relist_backoff;
+mod seen_set;
 mod watch_event;
 mod work_queues;
 
@@ -33,5 +35,7 @@ pub use cache::{Cache, SyncState};
 pub use informer::Informer;
 pub use lane_queues::LaneQueues;
 pub use objects::Objects;
+pub use queue::Queue;
+pub use seen_set::SeenSet;
 pub use watch_event::WatchEvent;
 pub use work_queues::WorkQueues;

@@ -4,6 +4,7 @@ use holdfast_k8s_client::Live;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::network::{DEFAULT_NETWORK, NETWORKS};
 use holdfast_k8s_objects::{Kind, Object};
+use holdfast_k8s_translate as translate;
 use holdfast_k8s_translate::ObjectLookup;
 
 use super::informer::Informer;
@@ -34,8 +35,20 @@ impl Informer {
                 self.objects.request_probe(Kind::Network);
                 self.queues.reconcile.add_all(self.objects.cache.list_pods_by_set_name(key));
             }
+            // A restore may have created its Pods before it.
+            Kind::StatefulSet if before.map(|it| &it.uid) != now.as_ref().map(|it| &it.uid) => {
+                self.queues.reconcile.add_all(self.objects.cache.list_pods_by_set_name(key));
+            }
+            Kind::Pod => self.queue_claims_of(now.as_deref()),
             _ => {}
         }
+    }
+
+    /// Queues the IPAMClaims that a Pod names, whose IPs may follow it.
+    pub(super) fn queue_claims_of(&self, pod: Option<&Live>) {
+        let Some(Ok(Object::Pod(pod))) = pod.map(|it| &it.object) else { return };
+        let key = |name| Key { kind: Kind::IpamClaim, namespace: pod.metadata.namespace(), name };
+        self.queues.reconcile.add_all(translate::list_claim_names(&pod.metadata).into_iter().map(key));
     }
 
     /// Queues the StatefulSets whose networks annotation contains a text, together with their Pods, and all IPAMClaims.

@@ -37,6 +37,11 @@ impl Live {
             _ => None,
         }
     }
+
+    /// Whether an IPAMClaim has a `status.ips` that Holdfast did not write.
+    pub fn has_user_written_ips(&self) -> bool {
+        self.status["ips"].is_array() && !self.managers.iter().any(|it| it.is_holdfast() && it.owns(&["status", "ips"]))
+    }
 }
 
 /// Compares two resourceVersions. Returns `false` if either is not a number.

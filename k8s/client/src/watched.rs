@@ -177,8 +177,10 @@ pub fn is_mirror_pod(live: &Live) -> bool {
 
 /// Drops the labels and annotations that nothing reads from the cache.
 fn trim_metadata(kind: Kind, metadata: &mut objects::ObjectMeta) {
-    if kind != Kind::Node && kind != Kind::Namespace {
-        metadata.labels = metadata.labels.remove_entry(MIGRATION_LABEL).into_iter().collect();
+    if kind != Kind::Node && kind != Kind::Namespace && !metadata.annotations.contains_key(annotations::IDENTITY_LABELS)
+    {
+        let kept = if metadata.controller().is_some() { MIGRATION_LABEL } else { objects::POD_NAME_LABEL };
+        metadata.labels = metadata.labels.remove_entry(kept).into_iter().collect();
     }
     let foreign: &[&str] = if kind == Kind::Node {
         &objects::Node::CALICO_ADDRESSES

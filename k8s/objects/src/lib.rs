@@ -54,7 +54,7 @@ pub use metadata::{ObjectMeta, OwnerReference};
 pub use namespace::Namespace;
 pub use network::Network;
 pub use node::{Node, NodeAddress, NodeCondition, NodeSpec, NodeStatus, Taint};
-pub use pod::{Pod, PodIp, PodSpec, PodStatus};
+pub use pod::{POD_NAME_LABEL, Pod, PodIp, PodSpec, PodStatus};
 pub use pool::{ExternalIpPool, ExternalIpPoolSpec, IpPool, IpPoolSpec, IpRange, SubnetInfo};
 pub use selector::{LabelSelector, LabelSelectorRequirement};
 pub use stateful_set::{Ordinals, PodTemplate, StatefulSet, StatefulSetSpec, StatefulSetStatus, TemplateMeta};

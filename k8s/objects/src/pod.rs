@@ -6,6 +6,9 @@ use serde::{Deserialize, Deserializer};
 use super::ObjectMeta;
 use super::metadata::null_is_default;
 
+/// The label in which a StatefulSet gives each of its Pods their name.
+pub const POD_NAME_LABEL: &str = "statefulset.kubernetes.io/pod-name";
+
 /// A Pod.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct Pod {
@@ -17,6 +20,14 @@ pub struct Pod {
     /// The state that the kubelet reports.
     #[serde(default, deserialize_with = "null_is_default")]
     pub status: PodStatus,
+}
+
+impl Pod {
+    /// Whether it has a sandbox with addresses. A terminated or restored Pod still reports those of an earlier one.
+    pub fn has_sandbox(&self) -> bool {
+        let is_finished = matches!(self.status.phase.as_deref(), Some("Succeeded" | "Failed"));
+        !is_finished && !self.status.needs_sandbox && !self.status.pod_ips.is_empty()
+    }
 }
 
 /// `spec` of a Pod or of a Pod template.

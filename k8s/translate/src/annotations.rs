@@ -39,8 +39,14 @@ pub const HEADROOM: &str = "holdfast.dev/headroom";
 pub const CONTIGUOUS: &str = "holdfast.dev/contiguous";
 /// The retention policy for the addresses of ordinals after a scale-down.
 pub const WHEN_SCALED: &str = "holdfast.dev/when-scaled";
-/// The retention policy for the addresses of a deleted StatefulSet.
+/// The retention policy for the addresses of a deleted StatefulSet or Pod.
 pub const WHEN_DELETED: &str = "holdfast.dev/when-deleted";
+/// The name under which a Pod's addresses are retained, instead of its own.
+pub const IDENTITY: &str = "holdfast.dev/identity";
+/// The labels whose values form that name.
+pub const IDENTITY_LABELS: &str = "holdfast.dev/identity-labels";
+/// The addresses that an object holds. The controller writes it, for backup tools.
+pub const RECORD: &str = "holdfast.dev/recorded-ips";
 /// The time for which a released address is withheld from other owners.
 pub const COOL_DOWN: &str = "holdfast.dev/cool-down";
 /// Whether the cool-down also applies when no other address is free.
@@ -102,7 +108,7 @@ pub fn names() -> impl Iterator<Item = &'static str> {
 
 /// Every supported annotation, with its valid locations and their description. Fixed addresses are valid on Pods only
 /// for Antrea's agents, so that they cause no warning in mode `antrea`.
-const SUPPORTED: [(&str, &[Site], &str); 23] = [
+const SUPPORTED: [(&str, &[Site], &str); 26] = [
     (
         POOLS,
         &[Site::PodTemplate, Site::Object(Kind::Pod), Site::Object(Kind::Namespace)],
@@ -114,7 +120,18 @@ const SUPPORTED: [(&str, &[Site], &str); 23] = [
     (HEADROOM, &[Site::Object(Kind::StatefulSet)], "StatefulSets"),
     (CONTIGUOUS, &[Site::Object(Kind::StatefulSet)], "StatefulSets"),
     (WHEN_SCALED, &[Site::Object(Kind::StatefulSet)], "StatefulSets"),
-    (WHEN_DELETED, &[Site::Object(Kind::StatefulSet)], "StatefulSets"),
+    (
+        WHEN_DELETED,
+        &[Site::Object(Kind::StatefulSet), Site::PodTemplate, Site::Object(Kind::Pod)],
+        "StatefulSets, Pod templates and Pods",
+    ),
+    (IDENTITY, &[Site::Object(Kind::Pod)], "Pods without a StatefulSet"),
+    (IDENTITY_LABELS, &[Site::Object(Kind::Pod)], "Pods without a StatefulSet"),
+    (
+        RECORD,
+        &[Site::Object(Kind::StatefulSet), Site::Object(Kind::Pod), Site::Object(Kind::IpamClaim)],
+        "StatefulSets, Pods and IPAMClaims",
+    ),
     (COOL_DOWN, POOL_KINDS, "IPPools and ExternalIPPools"),
     (STRICT, POOL_KINDS, "IPPools and ExternalIPPools"),
     (EXCLUDE, POOL_KINDS, "IPPools and ExternalIPPools"),

@@ -2,7 +2,8 @@
 
 use std::net::IpAddr;
 
-use holdfast_k8s_objects::network::Selection;
+use holdfast_k8s_objects::launcher::Launcher;
+use holdfast_k8s_objects::network::{DEFAULT_NETWORK, NETWORKS, Selection};
 use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_k8s_objects::{IpamClaim, Kind, Namespace, Network, Object, ObjectMeta};
 use holdfast_statemachine::command::{Contiguity, Reserve, ReserveSpec, Retention, StatefulSetId};
@@ -114,7 +115,15 @@ pub(super) fn list_pod_claims(
 ) -> Vec<ClaimReference> {
     let mut claims = Vec::new();
     let selected = Selection::all(&pod.annotations, &pod.namespace()).unwrap_or_default();
-    for one in selected.into_iter().filter(|it| !it.claim.is_empty()) {
+    let (claimed, unclaimed): (Vec<Selection>, Vec<Selection>) =
+        selected.into_iter().partition(|it| !it.claim.is_empty());
+    if Launcher::from_pod(pod).is_some() {
+        for one in unclaimed.iter().filter(|it| !it.replaces_default) {
+            warn_of_missing_claim(one, lookup, diagnostics);
+        }
+    }
+
+    for one in claimed {
         match find_network(&one, lookup) {
             Ok(network) if !allows_claims(&network) => {
                 if matches!(parse_ipam(&network), Ok(NetworkIpam::Ours(_))) {
@@ -130,4 +139,54 @@ pub(super) fn list_pod_claims(
         }
     }
     claims
+}
+
+/// KubeVirt's controller adds a claim only on networks that have opted in.
+fn warn_of_missing_claim(network: &Selection, lookup: &dyn ObjectLookup, diagnostics: &mut Diagnostics) {
+    if matches!(find_network(network, lookup).and_then(|it| parse_ipam(&it)), Ok(NetworkIpam::Ours(_))) {
+        let text = format!(
+            "the VM has no IPAMClaim on network {}, so its IP is released with this Pod, and it cannot migrate: set \
+             \"{OPT_IN}\": true at the top level of the network's configuration, and restart the VM",
+            network.name
+        );
+        diagnostics.warn(EventReason::AnnotationIgnored, text);
+    }
+}
+
+/// The IPAMClaims that a Pod names.
+pub fn list_claim_names(pod: &ObjectMeta) -> Vec<Name> {
+    list_claim_selections(pod, "ipam-claim-reference").into_iter().map(|it| it.claim).collect()
+}
+
+/// The interface for which a Pod names this IPAMClaim.
+pub fn find_claimed_interface(pod: &ObjectMeta, claim: &str) -> Option<Name> {
+    list_claim_selections(pod, claim).into_iter().find(|it| it.claim == claim).map(|it| it.interface)
+}
+
+/// Whether a Pod runs the VM of a claim. KubeVirt's controller names a claim `VM.NIC`, and a NIC's name has no dot.
+pub fn is_launcher_of_claim(pod: &ObjectMeta, claim: &str) -> bool {
+    let vm = claim.rsplit_once('.').map(|(vm, _)| vm);
+    pod.controller().is_some_and(|owner| Some(&*owner.name) == vm) && Launcher::from_pod(pod).is_some()
+}
+
+/// The interface that a Pod has on a claim's network without naming any claim, because the Pod is older.
+pub fn find_unclaimed_interface(pod: &ObjectMeta, claim: &IpamClaim, lookup: &dyn ObjectLookup) -> Option<Name> {
+    let is_on_network = |selection: &Selection| {
+        let config = find_network(selection, lookup).ok().and_then(|network| network.config().ok());
+        config.is_some_and(|config| config["name"] == *claim.spec.network)
+    };
+
+    let selected = Selection::all(&pod.annotations, &pod.namespace()).ok()?;
+    selected.into_iter().find(|it| it.claim.is_empty() && is_on_network(it)).map(|it| it.interface)
+}
+
+/// Parses the annotation only if it contains this text, which that of most Pods does not.
+fn list_claim_selections(pod: &ObjectMeta, text: &str) -> Vec<Selection> {
+    if ![NETWORKS, DEFAULT_NETWORK].iter().any(|key| pod.annotations.get(*key).is_some_and(|it| it.contains(text))) {
+        return Vec::new();
+    }
+
+    let mut selected = Selection::all(&pod.annotations, &pod.namespace()).unwrap_or_default();
+    selected.retain(|it| !it.claim.is_empty());
+    selected
 }

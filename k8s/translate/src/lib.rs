@@ -5,7 +5,8 @@
 //! gets the lower addresses: by `creationTimestamp`, then name. Objects without a timestamp follow in input order.
 //!
 //! The meaning of each field and annotation is documented in the module that reads it: [`annotations`], `namespace`,
-//! `networks`, `pool`, `node`, `pod`, `stateful_set`, `ipam_claim`, `egress`, `steering`, `cilium`.
+//! `networks`, `pool`, `node`, `pod`, `identity`, `stateful_set`, `ipam_claim`, [`record`], `egress`, `steering`,
+//! `cilium`.
 //! The tests start from manifests, so they are in `k8s/manifests/tests/translate`.
 
 mod accepted;
@@ -13,12 +14,14 @@ pub mod annotations;
 mod cilium;
 pub mod duration;
 mod egress;
+mod identity;
 mod ipam_claim;
 mod namespace;
 mod networks;
 mod node;
 mod pod;
 mod pool;
+pub mod record;
 mod stateful_set;
 mod steering;
 mod translated;
@@ -39,7 +42,11 @@ use holdfast_statemachine::{Action, Command, Name, PoolId, PoolKind, Source, Tab
 pub use accepted::Accepted;
 pub use cilium::{CiliumRequest, is_managed_policy, parse_cilium_request};
 pub use egress::{egress_selectors, parse_steering_leniently, shared_with};
-pub use ipam_claim::{ClaimReference, is_claim_with_addresses};
+pub use identity::parse_identity;
+pub use ipam_claim::{
+    ClaimReference, find_claimed_interface, find_unclaimed_interface, is_claim_with_addresses, is_launcher_of_claim,
+    list_claim_names,
+};
 pub use networks::ObjectLookup;
 #[doc(hidden)]
 #[deprecated = "use `ObjectLookup`"]
@@ -55,10 +62,10 @@ pub use pod::pod_request as pod_wish;
 pub use pod::pod_request_with_networks as pod_wish_among;
 pub use pod::{
     PodRequest, Remains, find_ordinal, is_gone as pod_is_gone, member, named_and_used, names_others, pod_request,
-    pod_request_with_networks, remains, requests_address,
+    pod_request_with_networks, remains, requests_address, split_pod_name,
 };
 pub use pool::check_range_count;
-pub use stateful_set::served_networks;
+pub use stateful_set::{needs_namespace, served_networks};
 pub use steering::check_egress_limits;
 pub use translated::{Extension, Translated, Warning};
 
@@ -91,13 +98,31 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Leaves a known StatefulSet as it is if a misspelt annotation may hide its pools. Returns whether it does.
-    fn keep_misspelt(&mut self, object: &Object, namespace: Option<&Namespace>, lookup: &ManifestLookup) -> bool {
+    /// Leaves a known StatefulSet as it is if a misspelt annotation or a missing Namespace may hide its pools. Returns
+    /// whether it does.
+    fn keep_if_pools_are_hidden(
+        &mut self,
+        object: &Object,
+        namespace: Option<&Namespace>,
+        lookup: &ManifestLookup,
+    ) -> bool {
         let Object::StatefulSet(set) = object else { return false };
         let id = stateful_set::stateful_set_id(&set.metadata);
         let mut annotations =
             namespace.map(|it| &it.metadata.annotations).into_iter().chain([&set.spec.template.metadata.annotations]);
-        let Some((key, meant)) = annotations.find_map(networks::find_misspelt_key) else { return false };
+        let text = match annotations.find_map(networks::find_misspelt_key) {
+            Some((key, meant)) => {
+                format!("it is left as it is, because of the annotation {key}: did you mean {meant}?")
+            }
+            None if namespace.is_none() && needs_namespace(set) && lookup.reserved.contains(&id) => format!(
+                "it is left as it is, because Namespace {} may name its pools and is not in the input: add the \
+                 Namespace, or set {} on the Pod template (to \"\" to release the IPs)",
+                id.namespace,
+                annotations::POOLS
+            ),
+            None => return false,
+        };
+
         let on_networks = lookup.reserved.range(id.on_network("")..).take_while(|of| id.includes(of));
         let known: Vec<_> = on_networks.chain(lookup.reserved.get(&id)).cloned().collect();
         if known.is_empty() {
@@ -105,7 +130,6 @@ impl Plan {
         }
         let declare = |id| (ObjectId::Reservation(id), uid(object.kind(), &set.metadata));
         self.declared.extend(known.into_iter().map(declare));
-        let text = format!("it is left as it is, because of the annotation {key}: did you mean {meant}?");
         self.warnings.push(Warning { object: object.reference(), reason: EventReason::AnnotationIgnored, text });
         true
     }
@@ -255,7 +279,7 @@ pub fn plan_with_existing_reservations<'a>(
     for object in objects {
         let namespace = namespaces.get(&object.metadata().namespace()).copied();
         problems.extend(pool::check_range_count(object));
-        if plan.keep_misspelt(object, namespace, &lookup) {
+        if plan.keep_if_pools_are_hidden(object, namespace, &lookup) {
             continue;
         }
         match translate_among(Accepted::default(), object, namespace, &lookup) {

@@ -8,17 +8,17 @@ use holdfast_k8s_objects::launcher::Launcher;
 use holdfast_k8s_objects::network::Selection;
 use holdfast_k8s_objects::problem::FieldProblem;
 use holdfast_k8s_objects::reasons::EventReason;
-use holdfast_k8s_objects::{Kind, Namespace, Object, ObjectMeta, Pod};
+use holdfast_k8s_objects::{Kind, Namespace, Object, ObjectMeta, POD_NAME_LABEL, Pod};
 use holdfast_statemachine::command::{Grant, Labels, Owner, OwnerRef, PodOwner, ReleaseGrant, StatefulSetId};
 use holdfast_statemachine::{Action, Family, Millis, Name, PoolKind, address};
 
-use super::annotations;
+use super::identity::check_identity;
 use super::ipam_claim::{ClaimReference, list_pod_claims};
 use super::networks::{Layout, ObjectLookup, ReservedNetwork};
 use super::translated::Warning;
 use super::uid::uid;
 use super::validation::Diagnostics;
-use super::{namespace, stateful_set};
+use super::{annotations, namespace, stateful_set};
 
 /// Whether a Pod no longer uses its addresses: its phase is `Succeeded` or `Failed`. A Pod that is being deleted uses
 /// them until the API no longer shows it.
@@ -85,9 +85,13 @@ pub(super) fn translate_pod(
         return Some(Action::ReleaseGrant(ReleaseGrant { owner, uid, revision: None }));
     }
     list_pod_claims(metadata, lookup, diagnostics);
+    if owning_stateful_set(metadata).is_none() {
+        check_identity(metadata, diagnostics);
+    }
+
     let key = annotations::POOLS;
     let own = diagnostics.parse_or_last_accepted("metadata", &metadata.annotations, key, annotations::pools, None);
-    let set = owning_stateful_set(metadata)?;
+    let set = owning_stateful_set(metadata).or_else(|| Some(find_ordinal_of_orphan(metadata, lookup)?.0))?;
     let pools = own.unwrap_or_else(|| diagnostics.namespace_pools(namespace, None));
     let id = StatefulSetId { namespace: metadata.namespace(), name: set.clone() };
     let Layout { pools, mut networks, .. } = Layout::from_annotations(&metadata.annotations, &id, &pools, lookup);
@@ -172,7 +176,7 @@ pub fn pod_request_with_networks(
     );
     let pools = own.unwrap_or_else(|| diagnostics.namespace_pools(Some(within), None));
     let (mut ordinal, mut reservations, mut lacking) = (None, Vec::new(), None);
-    if let Some((set, number)) = find_ordinal(metadata) {
+    if let Some((set, number)) = find_ordinal(metadata).or_else(|| find_ordinal_of_orphan(metadata, lookup)) {
         let id = StatefulSetId { namespace: metadata.namespace(), name: set };
         let mut layout = Layout::from_annotations(&metadata.annotations, &id, &pools, lookup);
         let joined = layout.networks.len();
@@ -327,6 +331,23 @@ pub fn find_ordinal(metadata: &ObjectMeta) -> Option<(Name, u32)> {
     parse_ordinal(&metadata.name, &set).map(|ordinal| (set, ordinal))
 }
 
+/// The StatefulSet that is about to adopt a Pod, and its ordinal. A restore drops a Pod's owner, but keeps its labels.
+fn find_ordinal_of_orphan(pod: &ObjectMeta, lookup: &dyn ObjectLookup) -> Option<(Name, u32)> {
+    let is_orphan = pod.controller().is_none() && pod.labels.get(POD_NAME_LABEL) == Some(&pod.name);
+    let (name, ordinal) = split_pod_name(&pod.name).filter(|_| is_orphan)?;
+
+    let key = Key { kind: Kind::StatefulSet, namespace: pod.namespace(), name: name.into() };
+    let Object::StatefulSet(set) = lookup.object(&key)? else { return None };
+    let is_wanted = ordinal.checked_sub(set.spec.ordinals.start)? < set.spec.replicas.unwrap_or(1);
+    is_wanted.then_some((key.name, ordinal))
+}
+
+/// The StatefulSet and the ordinal in a Pod's name, if a StatefulSet's controller would write the name like this.
+pub fn split_pod_name(pod: &str) -> Option<(&str, u32)> {
+    let (set, _) = pod.rsplit_once('-').filter(|(set, _)| !set.is_empty())?;
+    Some((set, parse_ordinal(pod, set)?))
+}
+
 fn owning_stateful_set(metadata: &ObjectMeta) -> Option<Name> {
     let owner = metadata.controller()?;
     let is_set = &*owner.kind == Kind::StatefulSet.name() && owner.api_version.starts_with("apps/");
@@ -337,4 +358,13 @@ fn owning_stateful_set(metadata: &ObjectMeta) -> Option<Name> {
 fn parse_ordinal(name: &str, set: &str) -> Option<u32> {
     let digits = name.strip_prefix(set)?.strip_prefix('-')?;
     digits.parse().ok().filter(|ordinal: &u32| ordinal.to_string() == digits)
+}
+
+#[test]
+fn only_a_name_that_the_controller_gives_has_an_ordinal() {
+    assert_eq!(split_pod_name("web-0"), Some(("web", 0)));
+    assert_eq!(split_pod_name("web-1-17"), Some(("web-1", 17)));
+    for other in ["web-", "web-01", "web-+1", "web-a", "web", "web1", "-1", "web-4294967296"] {
+        assert_eq!(split_pod_name(other), None, "{other}");
+    }
 }

@@ -49,8 +49,11 @@ pub(super) fn translate_stateful_set(
         diagnostics.parse_or_fallback(own, annotations::WHEN_SCALED, annotations::when_scaled, None, "retain");
     // A released address cannot be recovered, but one that is retained for too long can be released.
     let longest = Some(Retention::After(duration::LONGEST));
+    // Operators that create StatefulSets often pass annotations only to the Pod template.
+    let retaining =
+        if own.contains_key(annotations::WHEN_DELETED) { own } else { &set.spec.template.metadata.annotations };
     let when_deleted = diagnostics.parse_or_fallback(
-        own,
+        retaining,
         annotations::WHEN_DELETED,
         annotations::when_deleted,
         longest,
@@ -89,6 +92,12 @@ pub(super) fn translate_stateful_set(
     diagnostics.further.extend(networks.into_iter().map(|(id, draws)| Action::Reserve(reserve(id, draws))));
     diagnostics.further.extend(left.into_iter().map(Action::ReleaseReservation));
     reserve(id, own)
+}
+
+/// Whether a StatefulSet's Namespace decides its pools, because its Pod template does not.
+pub fn needs_namespace(set: &StatefulSet) -> bool {
+    let template = &set.spec.template;
+    !template.spec.host_network && !template.metadata.annotations.contains_key(annotations::POOLS)
 }
 
 pub(super) fn stateful_set_id(set: &ObjectMeta) -> StatefulSetId {

@@ -73,8 +73,15 @@ impl VersionUpgrader {
             self.window.record_support(supported, Instant::now());
         }
         let Some(to) = target_version(in_force, hold, known) else { return };
+        // A backup may be older than the upgrade, and the objects may already depend on the newer version.
+        let is_restoring =
+            self.store.read(|ledger| ledger.tables().adoption().is_some_and(|row| row.restored && !row.complete));
         // An operator who sets a hold chooses the moment too.
-        if hold == 0 && to > self.bootstrap_version && self.window.remaining(in_force, Instant::now()).is_some() {
+        if hold == 0
+            && !is_restoring
+            && to > self.bootstrap_version
+            && self.window.remaining(in_force, Instant::now()).is_some()
+        {
             return;
         }
         // No replica may join between the answers and the entry, because its build may not support the new cluster

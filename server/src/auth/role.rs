@@ -54,6 +54,7 @@ const RPC_PERMISSIONS: &[(&str, Permission, &[&str])] = &[
         &[
             "ListPools",
             "ListAddresses",
+            "ListSetAside",
             "ListReservations",
             "ListNodes",
             "GetSettings",

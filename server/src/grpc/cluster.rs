@@ -21,6 +21,7 @@ use super::deadline::request_deadline;
 use super::kubernetes::Kubernetes;
 use super::lost_pods::lost_pod_addresses;
 use super::replica::Replica;
+use super::set_aside::count_set_aside_addresses;
 use super::usage::LedgerStats;
 use super::{disk_reads, status};
 use crate::auth::{Audit, Caller};
@@ -332,6 +333,7 @@ impl<R: Replica> Service for ClusterService<R> {
             kubernetes,
             certificate_expires: self.credentials.as_ref().map(|credentials| format_expiry(credentials)),
             lost_pod_addresses: lost_pod_addresses(&store) as u64,
+            set_aside_addresses: count_set_aside_addresses(&store) as u64,
             ledger: Some(summary),
         }))
     }

@@ -3,9 +3,10 @@
 use std::net::IpAddr;
 
 use holdfast_api::v1;
+use holdfast_k8s_translate::duration;
 use holdfast_statemachine::command::{PutPool, RangeSpec, StatefulSetId};
 use holdfast_statemachine::outcome::Ineligible;
-use holdfast_statemachine::row::{CoolingRow, GrantRow, Holder, LostPod};
+use holdfast_statemachine::row::{CoolingRow, GrantRow, Holder, IdentityRow, LostPod};
 use holdfast_statemachine::session::Liveness;
 use holdfast_statemachine::{Ledger, Mode, Name, PoolId, Range, pool_spec};
 
@@ -40,6 +41,15 @@ pub fn explain_address(ledger: &Ledger, address: IpAddr) -> v1::Explanation {
     {
         explanation.text = format!("{}; {users}", explanation.text);
     }
+    if explanation.addresses.is_empty() && ledger.pool_with(address).is_none() {
+        if let Some(CoolingRow { until: Some(until), former, pool, .. }) = ledger.tables().cooling().get(&address) {
+            explanation.text =
+                format!("{}; if {pool} returns, it is set aside for {former} until {}", explanation.text, time(until));
+        }
+        if let Some(user) = ledger.users_naming(address).next() {
+            explanation.text = format!("{}; {user} names it", explanation.text);
+        }
+    }
     // The ledger does not allocate static IPs, so an Egress may use one regardless of its state.
     let egresses = ledger.tables().egresses().iter();
     for (name, _) in
@@ -63,7 +73,14 @@ fn explain_held_address(ledger: &Ledger, address: IpAddr, row: &GrantRow) -> v1:
     if let Some(users) = describe_users(ledger, address) {
         text = format!("{text}; {users}");
     }
-    if let Some(why) = ledger.withheld(address) {
+    if let Some(IdentityRow { identity, .. }) = ledger.tables().identities().get(&address) {
+        let retention = duration::format(identity.retention);
+        text = format!(
+            "{text}; after that Pod, it is set aside for {retention} for a Pod with the identity {}",
+            identity.name
+        );
+    }
+    if let Some(why) = ledger.withheld_from(address, &row.holder) {
         text = format!("{text}; it will not be allocated again, because {why}");
     }
     let mut nodes = Vec::new();
@@ -138,7 +155,10 @@ fn describe_free_address(ledger: &Ledger, address: IpAddr, pool: &PoolId) -> Str
         }
         Some(CoolingRow { until: Some(until), strict: true, former, .. }) => {
             let until = time(until);
-            return format!("in {pool} is reserved for its previous holder, {former}, and in cool-down until {until}");
+            return format!(
+                "in {pool} is reserved for its previous holder, {former}, and in cool-down until {until}; \
+                 `holdfast set-aside release {address}` frees it"
+            );
         }
         Some(CoolingRow { until: Some(until), former, .. }) => {
             return format!("in {pool} is free, and in cool-down until {} after {former} held it: {last}", time(until));
@@ -155,7 +175,7 @@ fn describe_free_address(ledger: &Ledger, address: IpAddr, pool: &PoolId) -> Str
 /// Describes the attachments and lost Pods of an address. A released address stays reserved for them: R19.9.
 pub fn describe_users(ledger: &Ledger, address: IpAddr) -> Option<String> {
     let attached = ledger.attachments_of(address).map(|(id, row)| {
-        let ends = if is_pod_gone(ledger, &row.pod) {
+        let ends = if is_pod_gone(ledger, &row.pod, address) {
             ", and that Pod is deleted or finished; the attachment is released when the Node's agent reports that the \
              sandbox is gone, or when the Node is deleted, out of service or fenced"
         } else {

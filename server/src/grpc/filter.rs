@@ -14,7 +14,10 @@ pub fn matches_subject(event: &Event, subject: &Subject) -> bool {
     is_declaration_of(event, subject)
         || holders_of(event).any(|holder| subject.is_holder(holder))
         || match subject {
-            Subject::Address(address) => address_of(event) == Some(*address),
+            Subject::Address(address) => match event {
+                Event::Withheld { addresses, .. } => addresses.contains(address),
+                _ => address_of(event) == Some(*address),
+            },
             Subject::Pool(..) => pool_of(event).is_some_and(|pool| subject.is_pool(pool)),
             Subject::Reservation(id, _) => reservation_of(event).is_some_and(|of| id.includes(of)),
             Subject::Pod(namespace, name) => {
@@ -46,6 +49,7 @@ fn address_of(event: &Event) -> Option<IpAddr> {
         | Event::Transferred { address, .. }
         | Event::Released { address, .. }
         | Event::Cooled { address }
+        | Event::SetAside { address, .. }
         | Event::PodLost { address, .. }
         | Event::PodsEnded { address, .. }
         | Event::Placed { address, .. }
@@ -62,7 +66,9 @@ fn address_of(event: &Event) -> Option<IpAddr> {
 /// The current, previous and claimed holders of an event's address.
 fn holders_of(event: &Event) -> impl Iterator<Item = &Holder> {
     let (one, other) = match event {
-        Event::Granted { holder, .. } | Event::Released { holder, .. } => (Some(holder), None),
+        Event::Granted { holder, .. } | Event::Released { holder, .. } | Event::SetAside { owner: holder, .. } => {
+            (Some(holder), None)
+        }
         Event::Conflict(conflict) => (Some(&conflict.claimed_by), None),
         Event::Transferred { from, to, .. } => (Some(from), Some(to)),
         _ => (None, None),
@@ -76,6 +82,7 @@ fn pool_of(event: &Event) -> Option<&PoolId> {
         | Event::Transferred { pool, .. }
         | Event::Released { pool, .. }
         | Event::Retired { pool, .. }
+        | Event::SetAside { pool, .. }
         | Event::Conflict(Conflict { pool, .. }) => Some(pool),
         _ => None,
     }

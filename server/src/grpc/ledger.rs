@@ -195,6 +195,14 @@ impl<R: Replica> Service for LedgerService<R> {
         Ok(Response::new(v1::ListAddressesResponse { header, items, next_page_token }))
     }
 
+    async fn list_set_aside(&self, request: Request<v1::ListSetAsideRequest>) -> RpcResult<v1::ListSetAsideResponse> {
+        let (metadata, _, v1::ListSetAsideRequest { read, of }) = request.into_parts();
+        let of = parse_subjects(of)?;
+        let list = |ledger: &Ledger, part: &PageRequest| lists::list_set_aside(ledger, part, &of);
+        let (header, items, next_page_token) = self.list_page(&metadata, read, list).await?;
+        Ok(Response::new(v1::ListSetAsideResponse { header, items, next_page_token }))
+    }
+
     async fn list_reservations(
         &self,
         request: Request<v1::ListReservationsRequest>,

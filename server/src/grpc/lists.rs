@@ -171,10 +171,30 @@ pub fn list_attachments(ledger: &Ledger, part: &PageRequest, node: &str) -> Resu
     Ok(part.fill_page_from_rows(shown, |id| serde_json::to_string(id).expect("an id consists of texts")))
 }
 
+fn parse_address_token(part: &PageRequest) -> Result<Option<IpAddr>, Invalid> {
+    (!part.after.is_empty()).then(|| part.after.parse()).transpose().map_err(|_| part.invalid_token_error())
+}
+
+/// Lists the addresses that are set aside and match all of these subjects, in ascending order.
+pub fn list_set_aside(
+    ledger: &Ledger,
+    part: &PageRequest,
+    of: &[Subject],
+) -> Result<Page<v1::SetAsideAddress>, Invalid> {
+    let rows = ledger.tables().cooling().range(range_after(parse_address_token(part)?, None));
+    let shown = rows.map(|(address, row)| {
+        let is_wanted = of.iter().all(|subject| match subject {
+            Subject::Address(only) => *only == address,
+            _ => subject.is_pool(&row.pool) || subject.is_holder(&row.former),
+        });
+        with_read_cost(address, is_wanted.then(|| views::encode_set_aside(address, &row)).flatten())
+    });
+    Ok(part.fill_page_from_rows(shown, ToString::to_string))
+}
+
 /// Lists the held addresses that match all of these subjects, in ascending order.
 pub fn list_addresses(ledger: &Ledger, part: &PageRequest, of: &[Subject]) -> Result<Page<v1::HeldAddress>, Invalid> {
-    let after: Option<IpAddr> =
-        (!part.after.is_empty()).then(|| part.after.parse()).transpose().map_err(|_| part.invalid_token_error())?;
+    let after = parse_address_token(part)?;
     let only = of.iter().find_map(|subject| match subject {
         Subject::Address(address) => Some(*address),
         _ => None,

@@ -6,14 +6,20 @@ use std::ops::Bound;
 
 use holdfast_statemachine::attachment::AttachmentId;
 use holdfast_statemachine::command::ObjectId;
-use holdfast_statemachine::row::PodRef;
+use holdfast_statemachine::row::{Holder, PodRef};
 use holdfast_statemachine::{Ledger, Store};
 
 /// Attachments read per batch. Each batch blocks applying log entries.
 const BATCH_ROWS: usize = 256;
 
-/// Whether the ledger has recorded the end of a Pod that still has an attachment.
-pub fn is_pod_gone(ledger: &Ledger, pod: &PodRef) -> bool {
+/// Whether the ledger has recorded the end of a Pod that is still attached to an address. It has no record of the Pods
+/// of an IPAMClaim (R26.2), so it cannot tell for those.
+pub fn is_pod_gone(ledger: &Ledger, pod: &PodRef, address: IpAddr) -> bool {
+    let holder = ledger.tables().grants().get(&address).map(|grant| grant.holder);
+    if matches!(holder, Some(Holder::Ordinal { id, .. }) if id.claim_name().is_some()) {
+        return false;
+    }
+
     ledger.recorded(&ObjectId::Pod(pod.namespace.clone(), pod.name.clone())).is_none_or(|(_, uid)| uid != pod.uid)
 }
 
@@ -35,9 +41,8 @@ fn collect_orphaned_addresses(
 ) -> Option<AttachmentId> {
     let mut last = None;
     for (id, row) in ledger.tables().attachments().range((after, Bound::Unbounded)).take(BATCH_ROWS) {
-        if is_pod_gone(ledger, &row.pod) {
-            addresses.extend(row.addresses.iter().map(|it| it.address));
-        }
+        let attached = row.addresses.iter().map(|it| it.address);
+        addresses.extend(attached.filter(|address| is_pod_gone(ledger, &row.pod, *address)));
         last = Some(id);
     }
     last.cloned()

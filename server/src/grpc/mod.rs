@@ -25,6 +25,7 @@ mod page;
 mod proposal;
 mod replica;
 mod same_cluster;
+mod set_aside;
 mod status;
 mod transport;
 mod usage;
@@ -64,6 +65,7 @@ use ledger::LedgerService;
 pub use lost_pods::lost_pod_addresses;
 pub use replica::Replica;
 use same_cluster::SameCluster;
+pub(crate) use set_aside::count_set_aside_addresses;
 pub use transport::ServeError;
 #[doc(hidden)]
 #[deprecated = "use `LedgerStats`"]

@@ -11,7 +11,8 @@ use holdfast_statemachine::attachment::{AttachmentId, AttachmentRow};
 use holdfast_statemachine::command::{Retention, StatefulSetId};
 use holdfast_statemachine::ledger::{Block, Holding, blocks};
 use holdfast_statemachine::row::{
-    EgressItemRow, EgressRow, GrantRow, Holder, NodeRow, OrdinalRow, Pending, PodRef, PoolRow, ReservationRow,
+    CoolingRow, EgressItemRow, EgressRow, GrantRow, Holder, NodeRow, OrdinalRow, Pending, PodRef, PoolRow,
+    ReservationRow,
 };
 use holdfast_statemachine::scheduler::Explanation;
 use holdfast_statemachine::session::Life;
@@ -25,6 +26,18 @@ use crate::wire::words::{count, counted, retention, time};
 const BLOCKS_MAX: usize = 1_000;
 /// Why an address is on a Node that is not ready.
 const NOT_MOVED_REASON: &str = "not moved: its Node is not ready, but neither are most other Nodes";
+
+/// Returns `None` for an address that is kept for a Pod that may still use it, and so has no deadline.
+pub fn encode_set_aside(address: IpAddr, row: &CoolingRow) -> Option<v1::SetAsideAddress> {
+    Some(v1::SetAsideAddress {
+        address: address.to_string(),
+        pool: row.pool.to_string(),
+        owner: Some(holder(&row.former)),
+        since: time(row.since),
+        until: time(row.until?),
+        strict: row.strict,
+    })
+}
 
 /// Returns `None` if the pool is neither declared nor retired.
 pub fn encode_pool(ledger: &Ledger, id: &PoolId) -> Option<v1::Pool> {

@@ -37,6 +37,7 @@ pub fn add_work(scrape: &mut Scrape, metrics: &Metrics) {
     scrape.add("bridge_reconcile_duration_seconds", metrics.reconcile.clone());
     scrape.add("bridge_status_write_duration_seconds", metrics.status_write.clone());
     scrape.add("bridge_conflicts_total", metrics.conflicts.clone());
+    scrape.add("bridge_renumbered_total", metrics.renumbered.clone());
     let load = metrics.load();
     let queues = [
         (Lane::Placement.name(), load.placement_queue as f64),

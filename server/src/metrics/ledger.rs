@@ -6,7 +6,7 @@ use holdfast_statemachine::ledger::Usage;
 use holdfast_statemachine::{PoolId, Store};
 
 use super::scrape::{Gauges, Scrape};
-use crate::grpc::{LedgerStats, lost_pod_addresses};
+use crate::grpc::{LedgerStats, count_set_aside_addresses, lost_pod_addresses};
 
 /// Cardinality limit for per-pool and per-Node series. The fullest are reported, so that alerts still fire.
 const NAMED_MAX: usize = 1_000;
@@ -34,6 +34,7 @@ pub fn add_ledger(scrape: &mut Scrape, store: &Store) {
     scrape.add_gauge("attachments", store.read(|ledger| ledger.tables().attachments().len()) as f64);
     scrape.add_gauge("agents", store.read(|ledger| ledger.tables().agents().len()) as f64);
     scrape.add_gauge("lost_pod_addresses", lost_pod_addresses(store) as f64);
+    scrape.add_gauge("set_aside_addresses", count_set_aside_addresses(store) as f64);
     scrape.add_counter("history_trimmed_total", store.history_trimmed());
     scrape.add_gauge("ledger_bytes", store.disk_bytes().map_or(f64::NAN, |bytes| bytes as f64));
 }

@@ -353,6 +353,9 @@
     - name: lost_pod_addresses
       help: IPs that deleted Pods may still be using
       panel: IPs of lost Pods
+    - name: set_aside_addresses
+      help: IPs that are set aside for absent owners and refused to all others
+      panel: IPs set aside
     - name: attachments
       help: CNI attachments (Pod interfaces with IPs) recorded in the ledger
       panel: CNI attachments
@@ -496,6 +499,9 @@
     - name: bridge_conflicts_total
       help: Updates rejected with a resourceVersion conflict
       panel: Update conflicts
+    - name: bridge_renumbered_total
+      help: Times that an owner got other IPs than it had
+      panel: Renumbered owners
     - name: bridge_repairs_total
       help: Changes by other clients that the bridge reverted
       panel: Reverted changes

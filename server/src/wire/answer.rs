@@ -199,7 +199,7 @@ fn remedy_for(code: &str) -> Option<&'static str> {
 fn result_label(action: &Action, is_new: bool, outcome: &Outcome) -> &'static str {
     let (done, not_done) = match action {
         Action::Grant(_) => ("granted", "unchanged"),
-        Action::ReleaseGrant(_) | Action::ReleaseRetained(_) => ("released", "kept"),
+        Action::ReleaseGrant(_) | Action::ReleaseRetained(_) | Action::ReleaseSetAside(_) => ("released", "kept"),
         Action::DeletePool(_)
         | Action::ReleaseReservation(_)
         | Action::DeleteEgress(_)
@@ -246,6 +246,10 @@ pub fn subject(action: &Action) -> (String, String) {
         Action::ReleaseGrant(it) => match &it.owner {
             OwnerRef::Named(name) => of("Owner", name),
             OwnerRef::Pod(namespace, name) => of("Pod", &format!("{namespace}/{name}")),
+        },
+        Action::ReleaseSetAside(addresses) => match &addresses[..] {
+            [address] => of("Address", &address.to_string()),
+            _ => of("", &counted(addresses.len() as u64, "address", "addresses")),
         },
         Action::DeleteEgress(it) => of("Egress", &it.name),
         Action::DeleteNode(it) => of("Node", &it.name),

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use holdfast_api::v1;
+use holdfast_statemachine::address_user::AddressUser;
 use holdfast_statemachine::adopt::Conflict;
 use holdfast_statemachine::attachment::AttachmentId;
 use holdfast_statemachine::change::MoveReason;
@@ -51,6 +52,17 @@ fn set_address(of: &mut v1::Change, address: IpAddr, pool: Option<&PoolId>, held
 /// Sets the Node of a change, and returns `event`.
 fn fill_node_event(it: &mut v1::Change, node: &str, event: &'static str) -> &'static str {
     set_object(it, ("Node", node));
+    event
+}
+
+fn fill_holder_event(
+    it: &mut v1::Change,
+    address: IpAddr,
+    pool: &PoolId,
+    holder: &Holder,
+    event: &'static str,
+) -> &'static str {
+    set_address(it, address, Some(pool), Some(holder));
     event
 }
 
@@ -114,14 +126,8 @@ fn fill_event(it: &mut v1::Change, event: &Event) -> &'static str {
             it.item = *item;
             "Met"
         }
-        Event::Granted { address, pool, holder } => {
-            set_address(it, *address, Some(pool), Some(holder));
-            "Granted"
-        }
-        Event::Released { address, pool, holder, .. } => {
-            set_address(it, *address, Some(pool), Some(holder));
-            "Released"
-        }
+        Event::Granted { address, pool, holder } => fill_holder_event(it, *address, pool, holder, "Granted"),
+        Event::Released { address, pool, holder, .. } => fill_holder_event(it, *address, pool, holder, "Released"),
         Event::Transferred { address, pool, from, to } => {
             set_address(it, *address, Some(pool), Some(to));
             it.from = Some(from.to_string());
@@ -187,6 +193,11 @@ fn fill_event(it: &mut v1::Change, event: &Event) -> &'static str {
             "Conflict"
         }
         Event::Declined { address, pod, node, mac, .. } => fill_decline_event(it, *address, pod, node, mac),
+        Event::SetAside { address, pool, owner, .. } => fill_holder_event(it, *address, pool, owner, "SetAside"),
+        Event::Withheld { user, .. } => {
+            set_object(it, (user.kind.name(), user.qualified_name()));
+            "Withheld"
+        }
         Event::Settings => "Settings",
         Event::Liveness(_) => "Liveness",
         Event::Witnesses { .. } => "Witnesses",
@@ -226,6 +237,15 @@ fn describe_exclusion(node: &Name, pools: &BTreeSet<Name>) -> String {
     }
     let pools: Vec<&str> = pools.iter().map(Name::as_str).collect();
     format!("Node {node} is excluded from ExternalIPPool {}", pools.join(", "))
+}
+
+fn describe_named_addresses(user: &AddressUser, addresses: &[IpAddr]) -> String {
+    if addresses.is_empty() {
+        return format!("{user} no longer names any address");
+    }
+
+    let addresses: Vec<String> = addresses.iter().map(ToString::to_string).collect();
+    format!("{user} names {}, which no other owner is allocated", addresses.join(", "))
 }
 
 fn describe_event(event: &Event) -> String {
@@ -312,6 +332,10 @@ fn describe_event(event: &Event) -> String {
                 format_cool_down(*cooling_until)
             )
         }
+        Event::SetAside { address, pool, owner, until, .. } => {
+            format!("{address} in {pool} set aside for {owner} until {}", time(*until))
+        }
+        Event::Withheld { user, addresses } => describe_named_addresses(user, addresses),
         Event::Settings => "settings changed".to_owned(),
         Event::AdoptionBegun { mode } => {
             format!("import of existing allocations from Kubernetes began, in {mode} mode")

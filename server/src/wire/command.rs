@@ -75,6 +75,10 @@ macro_rules! actions {
                 let action = match self {
                     $(Action::$action(it) => Some(v1::command::Action::$action(it.to_message())),)*
                     Action::Extended(it) => Some(encode_extended(it)),
+                    Action::ReleaseSetAside(addresses) => {
+                        let release = v1::ReleaseSetAside { addresses: addresses.to_message() };
+                        Some(v1::command::Action::ReleaseSetAside(release))
+                    }
                     // Only the bridge and the leader propose these, inside the process. The empty message is refused as
                     // a command.
                     _ => None,
@@ -88,6 +92,10 @@ macro_rules! actions {
                     v1::command::Action::PutNode(it) if !it.addresses.is_empty() => parse_node_with_addresses(it).within("put_node"),
                     v1::command::Action::PutEgress(it) if it.zonal => {
                         Wire::from_message(it).within("put_egress").map(Extended::ZonalEgress).map(Action::Extended)
+                    }
+                    v1::command::Action::ReleaseSetAside(it) => {
+                        let addresses = Wire::from_message(it.addresses).within("addresses");
+                        addresses.within("release_set_aside").map(Action::ReleaseSetAside)
                     }
                     $(v1::command::Action::$action(it) => Wire::from_message(it).within($field).map(Action::$action),)*
                 }

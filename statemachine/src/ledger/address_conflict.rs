@@ -27,7 +27,7 @@ impl Ledger {
             self.emit(Event::Declined { address, pod, node, mac, cooling_until: None });
             return Ok(Outcome::default());
         };
-        self.release_address(address);
+        self.free_address(address);
         let (since, until) = (self.now.time, Some(self.now.time.saturating_add(CONFLICT_COOL_DOWN)));
         let former = Holder::Observed { owner: format!("host {mac}").into() };
         // Not strictly: a router that answers every probe must not empty the pool.

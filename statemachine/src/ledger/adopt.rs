@@ -70,6 +70,7 @@ impl Ledger {
             | Action::ReleaseRetained(_)
             | Action::Attach(_)
             | Action::AttachClaim(_)
+            | Action::AttachRetained(_)
                 if self.is_adopting() =>
             {
                 return Err(Rejection::NotAdopted);
@@ -102,7 +103,11 @@ impl Ledger {
             | Action::DeleteAgent(_)
             | Action::Attach(_)
             | Action::AttachClaim(_)
+            | Action::AttachRetained(_)
             | Action::Detach(_) => ("holdfast-ipam", "antrea-agent allocates Pod IPs"),
+            Action::SetAside(_) | Action::RetainPod(_) | Action::Withhold(_) => {
+                (action.name(), "antrea-agent allocates Pod IPs")
+            }
             Action::Decline(_) => ("holdfast-announce", "antrea-agent allocates Pod IPs"),
             Action::PutSessions(_) | Action::PutWitnesses(_) | Action::PutExclusions(_) => {
                 ("the Egress gateway", "antrea-agent hosts the egress IPs")

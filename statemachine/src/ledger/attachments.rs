@@ -6,6 +6,7 @@ use super::Ledger;
 use super::agents::{TEXT_MAX, check_field_lengths};
 use super::grants::check_request_limits;
 use super::rejections::{malformed, unknown};
+use super::returning::Claimant;
 use super::tenants::Tenant;
 use crate::attachment::{AgentRow, Attach, AttachmentId, AttachmentRow, Detach, InterfaceAddress};
 use crate::change::Event;
@@ -46,12 +47,20 @@ fn in_use_rejection(address: IpAddr, by: &AttachmentId, row: &AttachmentRow) -> 
 impl Ledger {
     /// R21.7 to R21.16
     pub(super) fn attach(&mut self, source: &Source, attach: &Attach) -> Result<Outcome, Rejection> {
-        self.record_attachment(attach, |ledger| {
-            let addresses = ledger.allocate_for_attachment(source, attach)?;
-            // A rejection rolls back the whole command.
-            addresses.iter().try_for_each(|it| ledger.check_no_other_user(attach, it.address, |_, _| false))?;
-            Ok(addresses)
-        })
+        self.record_attachment(attach, |ledger| ledger.allocate_exclusively(source, attach, None))
+    }
+
+    /// R21.11 to R21.15. `identity` is the name of the Pod's identity, if it has one.
+    pub(super) fn allocate_exclusively(
+        &mut self,
+        source: &Source,
+        attach: &Attach,
+        identity: Option<&Name>,
+    ) -> Result<Vec<InterfaceAddress>, Rejection> {
+        let addresses = self.allocate_for_attachment(source, attach, identity)?;
+        // A rejection rolls back the whole command.
+        addresses.iter().try_for_each(|it| self.check_no_other_user(attach, it.address, |_, _| false))?;
+        Ok(addresses)
     }
 
     /// R21.1, R21.15. `may_share` allows an attachment of another Pod.
@@ -110,6 +119,7 @@ impl Ledger {
         &mut self,
         source: &Source,
         attach: &Attach,
+        identity: Option<&Name>,
     ) -> Result<Vec<InterfaceAddress>, Rejection> {
         let mut pools = self.resolve_attachment_pools(attach)?;
         if let Some(pod) = self.find_same_name_pod(&attach.pod) {
@@ -138,8 +148,9 @@ impl Ledger {
         }
         let pod = PodRef { container_id: None, interface: Some(attach.id.interface.clone()), ..attach.pod.clone() };
         let tenant = Tenant { namespace: &attach.pod.namespace, labels: &attach.namespace_labels };
+        let holder = Holder::Pod { pod, source: source.clone() };
         let new =
-            self.allocate_for_new_owner(&Holder::Pod { pod, source: source.clone() }, Some(tenant), &pools, &asked)?;
+            self.allocate_for_new_owner(Claimant { holder: &holder, tenant: Some(tenant), identity }, &pools, &asked)?;
         addresses.extend(new.granted.iter().map(|granted| granted.first));
         addresses.sort_unstable();
         addresses.into_iter().map(|address| self.to_interface_address(address)).collect()

@@ -163,7 +163,7 @@ impl Ledger {
                 let what = format!("{address} is on {other} and on {id}");
                 return Some(Violation { invariant: "an address is on one interface of one Pod", what });
             }
-            let is_kept = self.tables().cooling().get(&address).is_some_and(|row| row.until.is_none());
+            let is_kept = self.tables().cooling().get(&address).is_some_and(|row| row.is_closed());
             if !is_kept && !self.tables().grants().contains_key(&address) {
                 let what = format!("{address} on {id}");
                 return Some(Violation { invariant: "an attached address is allocated or retained", what });
@@ -279,6 +279,8 @@ impl Ledger {
             ("deadlines", ours.deadlines == theirs.deadlines && ours.lost == theirs.lost),
             ("attachments by address", ours.attached == theirs.attached),
             ("Nodes by address", ours.nodes_by_address == theirs.nodes_by_address),
+            ("objects by address", ours.users_by_address == theirs.users_by_address),
+            ("Pod identities", ours.addresses_by_identity == theirs.addresses_by_identity),
             ("pool references", ours.pool_users == theirs.pool_users),
             ("pending work", ours.pending == theirs.pending && ours.pool_works == theirs.pool_works),
             ("the wait queue", ours.waiters == theirs.waiters),

@@ -7,6 +7,7 @@ use super::Ledger;
 use super::derived::holders::OwnerKey;
 use super::derived::waiters::Condition;
 use super::rejections::{check_same_source, malformed, not_held_outcome};
+use super::returning::Claimant;
 use super::search::AllocationRequest;
 use crate::Name;
 use crate::change::{Event, MoveReason};
@@ -295,7 +296,7 @@ impl Ledger {
             if let Some(by) = self.blocking_holder(address, &owner) {
                 return Err(Waiting::AddressHeld { address, by });
             }
-            if let Some(why) = self.why_request_is_withheld(address) {
+            if let Some(why) = self.why_request_is_withheld(address, &owner) {
                 return Err(Waiting::AddressWithheld { address, why });
             }
             return Ok((first, address));
@@ -303,6 +304,12 @@ impl Ledger {
         if self.is_adopting() {
             return Err(Waiting::NotAdopted);
         }
+
+        let claimant = Claimant { holder: &Holder::Egress { name: name.clone() }, tenant: None, identity: None };
+        if let Some(returning) = self.find_returning_address(claimant, &pool, None) {
+            return Ok(returning);
+        }
+
         let request =
             AllocationRequest { owner: &owner, pools: &pool, count: 1, headroom: 0, contiguity: Contiguity::Preferred };
         if let Some((pool, addresses)) = self.find_free_addresses(&request) {
@@ -331,10 +338,12 @@ impl Ledger {
             return Vec::new();
         }
         let pools = vec![pool];
-        vec![match asked {
-            Some(address) => Condition::Address { pools, address },
-            None => Condition::Room { pools, count: 1, in_one_run: false, namespace: None },
-        }]
+        match asked {
+            Some(address) => {
+                Vec::from_iter(self.requested_address_condition(&OwnerKey::Egress(name.clone()), &pools, address))
+            }
+            None => vec![Condition::Room { pools, count: 1, in_one_run: false, namespace: None }],
+        }
     }
 
     /// The current pending reason of an Egress's item, if it is pending.

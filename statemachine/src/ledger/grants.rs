@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use super::Ledger;
 use super::derived::holders::OwnerKey;
 use super::rejections::{check_may_release, malformed, not_held_outcome, unknown};
+use super::returning::Claimant;
 use super::search::AllocationRequest;
 use super::tenants::Tenant;
 use crate::command::{Contiguity, Grant, Owner, OwnerRef, PodOwner, ReleaseGrant, ReserveSpec};
@@ -89,10 +90,11 @@ impl Ledger {
             }
         }
         let pools = self.resolve_pools(grant.kind, &grant.pools)?;
-        let (new, tenant) = (grant.owner.holder(source), Tenant::from_owner(&grant.owner));
+        let new = grant.owner.holder(source);
+        let claimant = Claimant { holder: &new, tenant: Tenant::from_owner(&grant.owner), identity: None };
         let held = self.owner_grants(&OwnerKey::from_holder(&new));
         if held.is_empty() {
-            return self.allocate_for_new_owner(&new, tenant, &pools, &grant.addresses);
+            return self.allocate_for_new_owner(claimant, &pools, &grant.addresses);
         }
         let same_uid =
             uid_and_source(&held[0].1.holder).map(|(uid, _)| uid) == uid_and_source(&new).map(|(uid, _)| uid);
@@ -105,7 +107,7 @@ impl Ledger {
         if !same_uid && matches!(grant.owner, Owner::Pod(_)) {
             // This is safe: a rejected grant rolls back the whole command.
             self.release_all(&held);
-            return self.allocate_for_new_owner(&new, tenant, &pools, &grant.addresses);
+            return self.allocate_for_new_owner(claimant, &pools, &grant.addresses);
         }
         self.check_grants_match_request(&held, &pools, &grant.addresses)?;
         if same_uid {
@@ -173,17 +175,19 @@ impl Ledger {
     /// Grants one address of each family of the pools, or nothing: R9.1, R9.2, R20.10.
     pub(super) fn allocate_for_new_owner(
         &mut self,
-        new: &Holder,
-        tenant: Option<Tenant<'_>>,
+        claimant: Claimant<'_>,
         pools: &[PoolId],
         asked: &[IpAddr],
     ) -> Result<Outcome, Rejection> {
+        let Claimant { holder: new, tenant, .. } = claimant;
         let owner = OwnerKey::from_holder(new);
         let mut chosen: Vec<(PoolId, IpAddr)> = Vec::new();
         for family in Family::ALL {
             let of_family = self.pools_of_family(pools, family);
             let by_name = asked.iter().find(|address| Family::of(**address) == family);
-            if let Some(address) = by_name {
+            if let Some(returning) = self.find_returning_address(claimant, &of_family, by_name.copied()) {
+                chosen.push(returning);
+            } else if let Some(address) = by_name {
                 let giving = if of_family.is_empty() { pools } else { &of_family };
                 let pool = self.check_requested_address(&owner, giving, *address)?;
                 if let Some(barred) = tenant.and_then(|tenant| self.find_tenant_denial(&pool, tenant, 1)) {
@@ -229,7 +233,7 @@ impl Ledger {
         if let Some(by) = self.blocking_holder(address, owner) {
             return Err(Rejection::AddressHeld { address, by });
         }
-        match self.why_request_is_withheld(address) {
+        match self.why_request_is_withheld(address, owner) {
             Some(why) => Err(Rejection::AddressWithheld { address, why }),
             None => Ok(pool.clone()),
         }

@@ -3,10 +3,11 @@
 use std::net::IpAddr;
 
 use super::Ledger;
-use crate::change::{Cause, Event};
+use crate::change::Event;
 use crate::holder::Holder;
 use crate::object::PoolId;
-use crate::row::{CoolingRow, EgressRow, GrantRow, PoolUse, RetiredRow};
+use crate::row::{CoolingRow, EgressRow, GrantRow, IdentityRow, PoolUse, RetiredRow};
+use crate::set_aside::RETURN_PERIOD;
 use crate::stamp::Stamp;
 use crate::{Name, Range};
 
@@ -30,18 +31,29 @@ impl Ledger {
 
     pub(super) fn transfer_address(&mut self, address: IpAddr, to: Holder) {
         let Some(GrantRow { pool, holder: from, .. }) = self.tables().grants().get(&address) else { return };
+        self.remove::<IdentityRow>(&address);
         let stamp = self.emit(Event::Transferred { address, pool: pool.clone(), from, to: to.clone() });
         self.stamp_pool_use(&pool, address, stamp);
         self.put(address, GrantRow { pool, holder: to, stamp });
     }
 
-    /// Frees an address: R4.2 to R4.5, R4.21, R19.9.
+    /// Frees an address, and sets it aside if its Pod has an identity: R27.13.
     pub(super) fn release_address(&mut self, address: IpAddr) {
+        let retention = self.plan_pod_retention(address);
+        self.free_address(address);
+        if let Some(retention) = retention {
+            self.record_set_aside(&retention);
+        }
+    }
+
+    /// R4.2 to R4.5, R4.21, R19.9, R27.14
+    pub(super) fn free_address(&mut self, address: IpAddr) {
         let Some(GrantRow { pool, holder, .. }) = self.tables().grants().get(&address) else { return };
         let live = self.is_in_effective_ranges(&pool, address);
         let retired = self.tables().retired().get(&pool).filter(|row| row.ranges.iter().any(|r| r.contains(address)));
         let is_retired = !live && retired.is_some();
         let cool_down = match (&holder, live) {
+            (Holder::Egress { .. }, false) if self.returns_addresses() => RETURN_PERIOD,
             (Holder::Observed { .. }, _) | (Holder::Egress { .. }, false) => 0,
             (_, true) => self.tables().pools().get(&pool).map_or(0, |row| row.wanted.cool_down),
             (_, false) => retired.map_or(0, |row| row.cool_down),
@@ -57,6 +69,7 @@ impl Ledger {
             self.stamp_egress(name, stamp);
         }
         self.remove::<GrantRow>(&address);
+        self.remove::<IdentityRow>(&address);
         if is_kept || until.is_some() {
             self.put(address, CoolingRow { since, until, strict, former: holder, pool: pool.clone() });
         }
@@ -94,8 +107,12 @@ impl Ledger {
         self.put(pool.clone(), RetiredRow { ranges, cool_down, stamp });
     }
 
-    /// Ends the cooling of addresses in these ranges that no pool has any more: R4.8, R19.11.
+    /// Ends the cooling of addresses in these ranges that no pool has any more: R4.8, R19.11, R27.14.
     pub(super) fn clear_cooling_outside_pools(&mut self, ranges: &[Range]) {
+        if self.returns_addresses() {
+            return;
+        }
+
         for range in ranges {
             let cooling = self.tables().cooling().range(range.first()..=range.last());
             let for_a_time = cooling.filter(|(_, row)| row.until.is_some()).map(|(address, _)| address);
@@ -110,11 +127,14 @@ impl Ledger {
         self.remove::<CoolingRow>(&address);
     }
 
-    /// R4.6
+    /// R4.6, R27.8
     pub(super) fn end_cool_down(&mut self, address: IpAddr) {
-        self.now.cause = Cause::Deadline;
         let stamp = self.emit(Event::Cooled { address });
-        self.clear_cooling(address);
+        match self.tables().cooling().get(&address).filter(|_| self.may_be_in_use(address)) {
+            Some(row) => self.put(address, CoolingRow { until: None, strict: false, ..row }),
+            None => self.clear_cooling(address),
+        }
+
         if let Some(pool) = self.spaces().pool_containing(address).cloned() {
             self.stamp_pool_use(&pool, address, stamp);
         }

@@ -5,9 +5,10 @@
 //!
 //! - commands: `pools`, `reservations`, `release`, `grants`, `pods`, `lost`, `egresses`, `nodes`, `settings`, `sweep`,
 //!   `observe`, `adopt`, `agents`, `attachments`, `networks`, `sessions`, `witnesses`, `exclusions`, `withheld`,
-//!   `running`, `address_conflict`;
+//!   `running`, `address_conflict`, `ipam_claims`, `set_aside`, `retained_pods`;
 //! - reconciliation: `work` applies what `plan` and `retention` decide, and `waiting` retries pending requests;
-//! - allocation: `tenants` filters the pools, `search` finds free addresses, `holding` allocates and releases them;
+//! - allocation: `tenants` filters the pools, `returning` and `search` find addresses, `holding` allocates and
+//!   releases them;
 //! - rows: `state` writes them, updates the `derived` indexes, and can roll both back;
 //! - queries: `preview`, `views`, `blocks`, `identities`, `check`.
 
@@ -36,10 +37,13 @@ mod preview;
 mod rejections;
 mod release;
 mod reservations;
+mod retained_pods;
 mod retention;
+mod returning;
 mod running;
 mod search;
 mod sessions;
+mod set_aside;
 mod settings;
 mod state;
 mod sweep;
@@ -331,6 +335,11 @@ impl Ledger {
             Action::Extended(Extended::Node { put, addresses }) => self.put_node_with_addresses(source, put, addresses),
             Action::Extended(Extended::ZonalEgress(put)) => self.put_egress(source, put, true),
             Action::Decline(decline) => self.handle_address_conflict(decline),
+            Action::SetAside(items) => self.set_addresses_aside(items),
+            Action::ReleaseSetAside(addresses) => self.release_set_aside(addresses),
+            Action::AttachRetained(attach) => self.attach_retained(source, attach),
+            Action::RetainPod(retain) => self.retain_pod(retain),
+            Action::Withhold(withhold) => self.withhold(withhold),
             #[cfg(feature = "next-rules")]
             Action::Remark(_) => Ok(Outcome::default()),
         }

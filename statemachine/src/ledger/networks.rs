@@ -13,7 +13,7 @@ use crate::row::BoundPod;
 use crate::{Family, Name, rules};
 
 /// The interface on which container runtimes set up the default network.
-const DEFAULT_INTERFACE: &str = "eth0";
+pub(super) const DEFAULT_INTERFACE: &str = "eth0";
 
 impl Ledger {
     /// The reservations of a StatefulSet, its own first. For one on a network, that one alone: R24.1.
@@ -88,7 +88,9 @@ impl Ledger {
         pools: &[Name],
     ) -> Result<(), Rejection> {
         let (id, ordinal) = (&at.0, at.1);
-        let is_first = rules::reserves_by_network(self.now.rules) && !self.tables().ordinals().contains_key(at);
+        let is_empty = self.returns_addresses() && self.addresses_of_ordinal(id, ordinal).is_empty();
+        let is_first =
+            is_empty || (rules::reserves_by_network(self.now.rules) && !self.tables().ordinals().contains_key(at));
         let held = if is_first { self.pod_grants(&pod.namespace, &pod.name) } else { Vec::new() };
         let mut has_taken = false;
         for family in Family::ALL {

@@ -318,7 +318,7 @@ impl Ledger {
             if let Some(by) = self.blocking_holder(address, &owner) {
                 return Err(vec![Waiting::AddressHeld { address, by }]);
             }
-            if let Some(why) = self.why_request_is_withheld(address) {
+            if let Some(why) = self.why_request_is_withheld(address, &owner) {
                 return Err(vec![Waiting::AddressWithheld { address, why }]);
             }
             given.push((*ordinal, pool.clone(), address));
@@ -441,8 +441,9 @@ impl Ledger {
             let is_selected = self.pool_selects_namespace(&pool, &part.spec.namespace_labels);
             if is_selected { Condition::Share { pool, namespace, count } } else { Condition::Never }
         };
-        let address = |address: &IpAddr| Condition::Address { pools: part.pools.clone(), address: *address };
-        fixed.iter().map(address).chain(counts.into_iter().map(share)).collect()
+        let owner = OwnerKey::Reservation(id.clone());
+        let address = |address: &IpAddr| self.requested_address_condition(&owner, &part.pools, *address);
+        fixed.iter().filter_map(address).chain(counts.into_iter().map(share)).collect()
     }
 
     /// The current pending reasons of a reservation, which can differ from the recorded ones (R8.9). Empty if it is not

@@ -1,16 +1,21 @@
-//! Addresses that a pool withholds: those of its subnet, of Nodes, and its exclusions (R25.1 to R25.7).
+//! Addresses that a pool withholds: those of its subnet, of Nodes and of other objects, and its exclusions
+//! (R25.1 to R25.7, R25.16, R25.17).
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use super::Ledger;
+use super::derived::holders::OwnerKey;
+use super::derived::waiters::Condition;
 use super::rejections::check_at_most;
+use crate::address_user::{AddressUser, NamedAddresses, UserKind, Withhold};
 use crate::change::Event;
 use crate::command::{Extended, Grant, Owner, PodOwner, PutNode, PutPool};
 use crate::free_space::FreeSpace;
 use crate::holder::Holder;
 use crate::object::{ObjectId, PoolId, Source};
 use crate::outcome::{Outcome, Rejection};
+use crate::owner_kind::EgressOwner;
 use crate::row::{NodeAddresses, NodeRow, PoolExclusions};
 use crate::{Action, Range, Withheld};
 
@@ -28,11 +33,88 @@ impl Ledger {
         self.spaces().free_space(pool).into_iter().flat_map(FreeSpace::list_idle)
     }
 
-    /// Why an owner cannot have an address that [`Ledger::blocking_holder`] leaves to it: R25.3, R25.4.
-    pub(super) fn why_request_is_withheld(&self, address: IpAddr) -> Option<Withheld> {
+    /// The withheld addresses of a pool, held or not, ascending.
+    pub fn list_withheld(&self, pool: &PoolId) -> impl Iterator<Item = Range> + '_ {
+        self.spaces().free_space(pool).into_iter().flat_map(FreeSpace::withheld)
+    }
+
+    /// Why an address is withheld from an owner. An object that names it on that owner's behalf is no reason: R25.17.
+    pub fn withheld_from(&self, address: IpAddr, owner: &Holder) -> Option<Withheld> {
+        self.find_withheld_from(address, &OwnerKey::from_holder(owner))
+    }
+
+    fn find_withheld_from(&self, address: IpAddr, owner: &OwnerKey) -> Option<Withheld> {
+        match self.withheld(address)? {
+            Withheld::NamedBy(_) => self.find_refusing_user(address, owner).cloned().map(Withheld::NamedBy),
+            why => Some(why),
+        }
+    }
+
+    /// The objects that name an address, in order: R25.16.
+    pub fn users_naming(&self, address: IpAddr) -> impl Iterator<Item = &AddressUser> {
+        self.derived().users_by_address.get(&address).into_iter().flatten()
+    }
+
+    /// Why an owner cannot have an address that [`Ledger::blocking_holder`] leaves to it: R25.3, R25.4, R25.17.
+    pub(super) fn why_request_is_withheld(&self, address: IpAddr, owner: &OwnerKey) -> Option<Withheld> {
         let space = self.spaces().free_space_containing(address)?;
         let is_refused = space.is_withheld(address) && !space.is_closed(address) && !self.is_adopting();
-        is_refused.then(|| self.withheld(address))?
+        is_refused.then(|| self.find_withheld_from(address, owner))?
+    }
+
+    /// The first object that names an address, and not on behalf of this owner: R25.17.
+    fn find_refusing_user(&self, address: IpAddr, owner: &OwnerKey) -> Option<&AddressUser> {
+        let claim = match owner {
+            OwnerKey::Reservation(id) => {
+                id.claim_name().map(|claim| AddressUser::new(UserKind::IpamClaim, id.namespace.clone(), claim.into()))
+            }
+            _ => None,
+        };
+
+        let admits = |user: &AddressUser| match (user.kind, owner) {
+            // The ledger holds the IPs that Antrea allocated to a Service under its name.
+            (UserKind::Service, _) => matches!(owner, OwnerKey::Named(name) if *name == user.to_string()),
+            (UserKind::CiliumPolicy, _) => {
+                matches!(owner, OwnerKey::Egress(name) if matches!(EgressOwner::parse(name), EgressOwner::CiliumPolicy(_)))
+            }
+            // Of several claims that name one address, the first to request it gets it.
+            (UserKind::IpamClaim, _) => self.users_naming(address).any(|other| Some(other) == claim.as_ref()),
+            (UserKind::VmPod, OwnerKey::Pod(namespace, name)) => (namespace, name) == (&user.namespace, &user.name),
+            (UserKind::VmPod, _) => claim.as_ref().is_some_and(|claim| claim.namespace == user.namespace),
+        };
+        self.users_naming(address).find(|user| !admits(user))
+    }
+
+    /// The precondition of a request for an address. `None` if the owner can have it although it is withheld.
+    pub(super) fn requested_address_condition(
+        &self,
+        owner: &OwnerKey,
+        pools: &[PoolId],
+        address: IpAddr,
+    ) -> Option<Condition> {
+        let space = self.find_pool_containing(pools, address).and_then(|pool| self.spaces().free_space(pool));
+        let is_admitted = self.users_naming(address).next().is_some()
+            && space.is_some_and(|space| !space.is_held(address))
+            && self.find_withheld_from(address, owner).is_none();
+
+        (!is_admitted).then(|| Condition::Address { pools: pools.to_vec(), address })
+    }
+
+    /// R25.16
+    pub(super) fn withhold(&mut self, withhold: &Withhold) -> Result<Outcome, Rejection> {
+        let Withhold { user, addresses } = withhold;
+        check_at_most("addresses", addresses.len(), Withhold::ADDRESSES_MAX, "addresses")?;
+        if self.tables().named_addresses().get(user).map_or(addresses.is_empty(), |row| row.addresses == *addresses) {
+            return Ok(Outcome::default());
+        }
+
+        self.emit(Event::Withheld { user: user.clone(), addresses: addresses.clone() });
+        if addresses.is_empty() {
+            self.remove::<NamedAddresses>(user);
+        } else {
+            self.put(user.clone(), NamedAddresses::new(addresses.clone()));
+        }
+        Ok(Outcome::default())
     }
 
     /// The lowest addresses that a command concerns and that are both held and withheld: R25.5.
@@ -40,9 +122,10 @@ impl Ledger {
         let tables = self.tables();
         let addresses: BTreeSet<IpAddr> = match action {
             Action::PutPool(put) | Action::Extended(Extended::Pool { put, .. }) => {
-                let withheld = self.spaces().free_space(&put.pool).into_iter().flat_map(FreeSpace::withheld);
-                let held = withheld.flat_map(|range| tables.grants().keys_in(range.first()..=range.last()));
-                held.take(WITHHELD_NOTES_MAX).collect()
+                let held =
+                    self.list_withheld(&put.pool).flat_map(|range| tables.grants().range(range.first()..=range.last()));
+                let held = held.filter(|(address, grant)| self.withheld_from(*address, &grant.holder).is_some());
+                held.map(|(address, _)| address).take(WITHHELD_NOTES_MAX).collect()
             }
             Action::PutNode(put) | Action::Extended(Extended::Node { put, .. }) => {
                 tables.node_addresses().get(&put.name).into_iter().flat_map(|row| &row.addresses).copied().collect()
@@ -50,9 +133,13 @@ impl Ledger {
             Action::Grant(Grant { owner: Owner::Pod(PodOwner { ordinal: Some(_), .. }), addresses, .. }) => {
                 addresses.iter().copied().collect()
             }
+            Action::Withhold(withhold) => withhold.addresses.iter().copied().collect(),
             _ => BTreeSet::new(),
         };
-        let held = |address| Some((address, tables.grants().get(&address)?.holder, self.withheld(address)?));
+        let held = |address| {
+            let holder = tables.grants().get(&address)?.holder;
+            self.withheld_from(address, &holder).map(|why| (address, holder, why))
+        };
         addresses.into_iter().filter_map(held).take(WITHHELD_NOTES_MAX).collect()
     }
 

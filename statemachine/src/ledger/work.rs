@@ -60,9 +60,11 @@ impl Ledger {
         let mut waiting = None;
         let spec = self.tables().reservations().get(id).and_then(|row| row.spec.clone());
         if let Some(spec) = spec.filter(|_| pending.plan) {
-            let plan = self.plan_reservation(id, &spec, usize::try_from(self.budget_left()).unwrap_or(usize::MAX));
-            waiting = Some(plan.waiting.clone());
-            let is_done = self.execute_plan(id, plan);
+            let is_done = self.return_addresses_to_ordinals(id, &spec) && {
+                let plan = self.plan_reservation(id, &spec, usize::try_from(self.budget_left()).unwrap_or(usize::MAX));
+                waiting = Some(plan.waiting.clone());
+                self.execute_plan(id, plan)
+            };
             self.now.budget_used += u64::from(spec.replicas) / ORDINALS_PER_BUDGET_UNIT;
             if !is_done {
                 self.set_pending_work(id, Some(pending));

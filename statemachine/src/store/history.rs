@@ -13,7 +13,7 @@ use super::trail::Record;
 use super::{Store, index};
 use crate::attachment::{AttachmentId, AttachmentRow};
 use crate::kinds::Table;
-use crate::row::{GrantRow, PlacementRow};
+use crate::row::{GrantRow, Holder, PlacementRow, PoolId};
 use crate::stamp::Stamp;
 use crate::{Change, Millis, Revision, Tables};
 
@@ -182,6 +182,25 @@ impl Store {
         drop(disk);
         self.add_open_intervals_from_rows(search_key, &mut pairing);
         Ok(pairing.finish())
+    }
+
+    /// The addresses that an owner gave up in its last `limit` changes of the feed, latest first, each with its pool and
+    /// the holder that it had. Unlike [`Store::history_of_owner`], this reads neither the audit trail nor any row.
+    pub fn recent_releases(&self, owner: &str, limit: usize) -> Result<Vec<(IpAddr, PoolId, Holder)>, StoreError> {
+        let search_key = SearchKey::Owner(owner);
+        let disk = self.disk.read();
+
+        let mut released = Vec::new();
+        for revision in self.find_indexed_revisions(&disk, search_key.hash())?.into_iter().rev().take(limit) {
+            let block = disk.read_change_block(revision)?;
+            let records = block.iter().filter(|change| change.revision == revision).flat_map(Record::from_change);
+            for record in records.filter(|record| !record.begins && search_key.matches_subject(&record.subject)) {
+                if let Subject::Held { address, pool, holder } = record.subject {
+                    released.push((address, pool, holder));
+                }
+            }
+        }
+        Ok(released)
     }
 
     /// The revisions that the index has for a hash, ascending.

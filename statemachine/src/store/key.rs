@@ -71,6 +71,7 @@ mod tests {
 
     use super::*;
     use crate::Name;
+    use crate::address_user::{AddressUser, UserKind};
     use crate::attachment::AttachmentId;
     use crate::object::StatefulSetId;
     use crate::object::{PoolId, PoolKind};
@@ -103,6 +104,9 @@ mod tests {
             any_name().prop_map(Key::Egress),
             any_name().prop_map(Key::EgressRest),
             address.clone().prop_map(Key::Lost),
+            address.clone().prop_map(Key::Identity),
+            (prop::sample::select(&UserKind::ALL[..]), any_name(), any_name())
+                .prop_map(|(kind, namespace, name)| Key::NamedAddresses(AddressUser::new(kind, namespace, name))),
             address.prop_map(Key::Placement),
             any_name().prop_map(Key::Node),
             Just(Key::Adoption(())),

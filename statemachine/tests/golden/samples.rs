@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 
+use holdfast_statemachine::address_user::{AddressUser, NamedAddresses, UserKind, Withhold};
 use holdfast_statemachine::adopt::{Adopt, AdoptItem, AdoptedBy, Conflict, ConflictReason, Mode};
 use holdfast_statemachine::attachment::{
     AgentRow, Attach, AttachClaim, AttachmentId, AttachmentRow, Decline, DeleteAgent, Detach, InterfaceAddress,
@@ -18,12 +19,13 @@ use holdfast_statemachine::command::{
 };
 use holdfast_statemachine::outcome::{Granted, Ineligible, Move, Need, Note, Outcome, PoolRoom, Rejection, Waiting};
 use holdfast_statemachine::row::{
-    AdoptionRow, BoundPod, Clock, CoolingRow, CreationKey, EgressItemRow, EgressRest, EgressRow, GrantRow, Holder,
-    LostPod, LostRow, NodeRow, OrdinalRow, Pending, PlacementRow, PodRef, Policy, PoolId, PoolKind, PoolRow, PoolUse,
-    PoolUser, PoolWork, ReservationRow, Retained, RetiredRow, Settings, Stamp,
+    AdoptionRow, BoundPod, Clock, CoolingRow, CreationKey, EgressItemRow, EgressRest, EgressRow, EgressSpread,
+    GrantRow, Holder, LostPod, LostRow, NodeAddresses, NodeRow, OrdinalRow, Pending, PlacementRow, PodRef, Policy,
+    PoolExclusions, PoolId, PoolKind, PoolRow, PoolUse, PoolUser, PoolWork, ReservationRow, Retained, RetiredRow,
+    RunningRow, Settings, Stamp,
 };
-use holdfast_statemachine::row::{EgressSpread, NodeAddresses, PoolExclusions, RunningRow};
 use holdfast_statemachine::session::{ExclusionRow, Liveness, PutExclusions, PutSessions, Session, SessionState};
+use holdfast_statemachine::set_aside::{AttachRetained, IdentityRow, PodIdentity, RetainPod, SetAside};
 use holdfast_statemachine::witness::{Witness, WitnessSet, Witnesses};
 use holdfast_statemachine::{Action, Barred, Command, Entry, Family, Key, Name, Range, Row, Withheld};
 
@@ -41,12 +43,14 @@ variants!(KEYS, Key: Key::Clock(..), Key::Settings(..), Key::Pool(..), Key::Pool
     Key::Grant(..), Key::Cooling(..), Key::Reservation(..), Key::Ordinal(..), Key::Egress(..), Key::EgressRest(..),
     Key::Placement(..), Key::Node(..), Key::Adoption(..), Key::PoolWork(..), Key::Lost(..), Key::Agent(..),
     Key::Attachment(..), Key::Liveness(..), Key::Session(..), Key::Witnesses(..), Key::Exclusion(..),
-    Key::PoolExclusions(..), Key::NodeAddresses(..), Key::Running(..), Key::EgressSpread(..));
+    Key::PoolExclusions(..), Key::NodeAddresses(..), Key::Running(..), Key::EgressSpread(..), Key::Identity(..),
+    Key::NamedAddresses(..));
 variants!(ROWS, Row: Row::Clock(..), Row::Settings(..), Row::Pool(..), Row::PoolUse(..), Row::Retired(..),
     Row::Grant(..), Row::Cooling(..), Row::Reservation(..), Row::Ordinal(..), Row::Egress(..), Row::EgressRest(..),
     Row::Placement(..), Row::Node(..), Row::Adoption(..), Row::PoolWork(..), Row::Lost(..), Row::Agent(..),
     Row::Attachment(..), Row::Liveness(..), Row::Session(..), Row::Witnesses(..), Row::Exclusion(..),
-    Row::PoolExclusions(..), Row::NodeAddresses(..), Row::Running(..), Row::EgressSpread(..));
+    Row::PoolExclusions(..), Row::NodeAddresses(..), Row::Running(..), Row::EgressSpread(..), Row::Identity(..),
+    Row::NamedAddresses(..));
 variants!(HOLDERS, Holder: Holder::Ordinal { .. }, Holder::Named { .. }, Holder::Pod { .. }, Holder::Egress { .. },
     Holder::Observed { .. });
 variants!(ACTIONS, Action: Action::PutPool(..), Action::DeletePool(..), Action::Reserve(..),
@@ -56,7 +60,8 @@ variants!(ACTIONS, Action: Action::PutPool(..), Action::DeletePool(..), Action::
     Action::Observe(..), Action::Adopt(..), Action::RaiseRules(..), Action::Fence(..), Action::LosePod(..),
     Action::ReleaseRetained(..), Action::PutAgent(..), Action::DeleteAgent(..), Action::Attach(..), Action::Detach(..),
     Action::PutSessions(..), Action::PutWitnesses(..), Action::PutExclusions(..),
-    Action::Extended(..), Action::Decline(..), Action::AttachClaim(..));
+    Action::Extended(..), Action::Decline(..), Action::AttachClaim(..), Action::SetAside(..),
+    Action::ReleaseSetAside(..), Action::AttachRetained(..), Action::RetainPod(..), Action::Withhold(..));
 variants!(EVENTS, Event: Event::Put(..), Event::Deleted(..), Event::Waits { .. }, Event::Met { .. },
     Event::Granted { .. }, Event::Transferred { .. }, Event::Released { .. }, Event::Bound { .. },
     Event::Unbound { .. }, Event::Retained { .. }, Event::Cooled { .. }, Event::Placed { .. },
@@ -65,7 +70,8 @@ variants!(EVENTS, Event: Event::Put(..), Event::Deleted(..), Event::Waits { .. }
     Event::PodLost { .. }, Event::PodsEnded { .. }, Event::Fenced { .. }, Event::AgentAccepted { .. },
     Event::AgentRemoved { .. }, Event::Attached { .. }, Event::Detached { .. }, Event::Liveness(..),
     Event::SessionBegun { .. }, Event::SessionChanged { .. }, Event::SessionEnded { .. }, Event::Witnesses { .. },
-    Event::Excluded { .. }, Event::Running { .. }, Event::Declined { .. });
+    Event::Excluded { .. }, Event::Running { .. }, Event::Declined { .. }, Event::SetAside { .. },
+    Event::Withheld { .. });
 variants!(REASONS, MoveReason: MoveReason::Homeless, MoveReason::NodeNotReady, MoveReason::NodeGone,
     MoveReason::NodeMismatch, MoveReason::OverCapacity, MoveReason::NodeDrained, MoveReason::Pin,
     MoveReason::Rebalance, MoveReason::Recomputed, MoveReason::AddressGone, MoveReason::NoAgent,
@@ -188,6 +194,38 @@ fn rooms() -> Vec<PoolRoom> {
     vec![PoolRoom { pool: ip_pool(), needed: 3, free: u128::MAX, largest_free_run: 2 }]
 }
 
+fn service() -> AddressUser {
+    AddressUser::new(UserKind::Service, "shop".into(), "web".into())
+}
+
+fn identity() -> PodIdentity {
+    PodIdentity::new("ldap".into(), 86_400_000)
+}
+
+fn set_aside() -> SetAside {
+    let pool = PoolId { kind: PoolKind::ExternalIpPool, name: "out".into() };
+    SetAside::new([10, 0, 0, 7].into(), pool, Holder::Egress { name: "mail".into() })
+}
+
+fn retained_attach() -> Attach {
+    Attach {
+        id: AttachmentId { node: "a".into(), container: "c1".into(), interface: "net1".into() },
+        boot: "b1".into(),
+        pod: PodRef {
+            namespace: "shop".into(),
+            name: "ldap-x".into(),
+            uid: "u".into(),
+            container_id: None,
+            interface: None,
+        },
+        network: "net".into(),
+        sandbox: "/run/netns/c1".into(),
+        pools: vec!["p".into()],
+        addresses: Vec::new(),
+        namespace_labels: Labels::new(),
+    }
+}
+
 pub fn keys() -> Vec<Key> {
     vec![
         Key::Clock(()),
@@ -219,6 +257,8 @@ pub fn keys() -> Vec<Key> {
         Key::NodeAddresses(n("node-1")),
         Key::Running((set(), 1)),
         Key::EgressSpread(n("out")),
+        Key::Identity(set_aside().address),
+        Key::NamedAddresses(service()),
     ]
 }
 
@@ -370,6 +410,8 @@ pub fn rows() -> Vec<Row> {
         Row::NodeAddresses(NodeAddresses { addresses: vec![v4(), v6()] }),
         Row::Running(RunningRow { uid: n("u1"), addresses: vec![v4(), v6()] }),
         Row::EgressSpread(EgressSpread::Zones),
+        Row::Identity(IdentityRow::new("shop".into(), identity())),
+        Row::NamedAddresses(NamedAddresses::new(vec![set_aside().address])),
     ]
 }
 
@@ -434,6 +476,13 @@ pub fn actions() -> Vec<Action> {
         release(OwnerRef::Pod(n("shop"), n("db-1"))),
     ];
     actions.extend(later_actions());
+    actions.extend([
+        Action::SetAside(vec![set_aside(), set_aside().strictly_for(1_000).taken_from(set_aside().owner)]),
+        Action::ReleaseSetAside(vec![set_aside().address]),
+        Action::AttachRetained(AttachRetained::new(retained_attach(), identity())),
+        Action::RetainPod(RetainPod::new(retained_attach().pod, Some(identity()))),
+        Action::Withhold(Withhold::new(service(), vec![set_aside().address])),
+    ]);
     actions
 }
 
@@ -638,6 +687,14 @@ pub fn events() -> Vec<Event> {
             mac: n("02:00:00:00:00:01"),
             cooling_until: Some(9),
         },
+        Event::SetAside {
+            address: set_aside().address,
+            pool: set_aside().pool,
+            owner: set_aside().owner,
+            until: 9_000,
+            strict: true,
+        },
+        Event::Withheld { user: service(), addresses: vec![set_aside().address] },
     ]);
     events
 }
@@ -678,6 +735,7 @@ pub fn waitings() -> Vec<Waiting> {
         Waiting::AddressWithheld { address: v4(), why: Withheld::Network },
         Waiting::AddressWithheld { address: v4(), why: Withheld::Broadcast },
         Waiting::AddressWithheld { address: v4(), why: Withheld::Excluded },
+        Waiting::AddressWithheld { address: set_aside().address, why: Withheld::NamedBy(service()) },
     ]
 }
 

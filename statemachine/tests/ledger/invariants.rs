@@ -92,6 +92,14 @@ fn rows_go_together(rows: &Rows) -> Held {
             (Key::NodeAddresses(node), _) => {
                 prop_assert!(rows.contains_key(&Key::Node(node.clone())), "{node} is gone");
             }
+            (Key::Identity(address), _) => {
+                let grant = rows.get(&Key::Grant(*address));
+                prop_assert!(
+                    matches!(grant, Some(Row::Grant(row)) if matches!(row.holder, Holder::Pod { .. })),
+                    "no Pod holds {}",
+                    address
+                );
+            }
             (Key::Running(at), Row::Running(running)) => {
                 let Some(Row::Ordinal(OrdinalRow { pod: Some(bound), .. })) = rows.get(&Key::Ordinal(at.clone()))
                 else {
@@ -159,6 +167,9 @@ fn ordinals_keep_their_addresses(after: &Rows, changes: &[Change]) -> Held {
         };
         let later = changes.iter().any(|other| other.revision > change.revision && touches(&other.event, id));
         let is_declined = |other: &Change| matches!(other.event, Event::Declined { address: of, .. } if of == *address);
+        let is_set_aside =
+            |other: &Change| matches!(other.event, Event::SetAside { address: of, .. } if of == *address);
+        let later = later || changes.iter().any(is_set_aside);
         let later = later || changes.iter().any(|other| other.revision == change.revision + 1 && is_declined(other));
         let Some(row) = reservation(after, id) else { continue };
         let Some(spec) = row.spec.as_ref().filter(|_| !later) else { continue };
@@ -294,6 +305,7 @@ fn closed_addresses_go_to_their_former_holders(before: &Rows, entry: &Entry, cha
         let ends = |event: &Event| match event {
             Event::Cooled { address: of }
             | Event::PodsEnded { address: of, .. }
+            | Event::SetAside { address: of, .. }
             | Event::Granted { address: of, .. } => of == address,
             // A pool that goes takes what cools for a time with it.
             Event::Retired { .. } | Event::Deleted(_) | Event::Met { .. } | Event::Put(_) => true,
@@ -308,7 +320,11 @@ fn closed_addresses_go_to_their_former_holders(before: &Rows, entry: &Entry, cha
             (Holder::Ordinal { id, ordinal, .. }, Holder::Ordinal { id: of, ordinal: n, .. }) => {
                 id == of && ordinal == n
             }
-            (former, holder) => crate::model::same_owner(former, holder),
+            (Holder::Ordinal { id, ordinal, .. }, Holder::Pod { pod, .. }) => id.namespace == pod.namespace && id.pod_name(*ordinal) == pod.name,
+(Holder::Pod { pod: former, .. }, Holder::Pod { pod, .. }) if former.name != pod.name => entry.commands.iter().any(|it| {
+matches!(&it.action, Action::AttachRetained(it) if it.attach.pod.uid == pod.uid && it.identity.name == former.name)
+}),
+(former, holder) => crate::model::same_owner(former, holder),
         };
         prop_assert!(!row.is_closed() || is_own, "{address} is closed for {}, and {holder} gets it", row.former);
     }
@@ -330,7 +346,7 @@ fn attached_addresses_are_exclusive(rows: &Rows) -> Held {
                 [one, other] if one.0 != other.0 && one.1 != other.1 && (one.3 || other.3) => {}
                 _ => prop_assert!(false, "{address} is in use by {all:?}"),
             }
-            let is_kept = matches!(rows.get(&Key::Cooling(address)), Some(Row::Cooling(row)) if row.until.is_none());
+            let is_kept = matches!(rows.get(&Key::Cooling(address)), Some(Row::Cooling(row)) if row.is_closed());
             prop_assert!(is_kept || rows.contains_key(&Key::Grant(address)), "{address} is on {id}, and free");
         }
     }

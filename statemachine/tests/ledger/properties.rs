@@ -233,6 +233,9 @@ fn changes_nothing_again(command: &Command) -> bool {
             | Action::Extended(_)
             | Action::Attach(_)
             | Action::AttachClaim(_)
+            | Action::AttachRetained(_)
+            | Action::RetainPod(_)
+            | Action::Withhold(_)
             | Action::Detach(_)
             | Action::Adopt(Adopt::Begin { .. } | Adopt::End)
     )
@@ -250,6 +253,8 @@ fn reached(steps: &[Step]) -> BTreeSet<&'static str> {
             Event::Placed { why: MoveReason::NoAgent, .. } => Some("failover"),
             Event::Placed { why: MoveReason::NodeExcluded, .. } => Some("excluded"),
             Event::Witnesses { .. } => Some("witnesses"),
+            Event::SetAside { owner: Holder::Pod { .. }, strict: true, .. } => Some("retained"),
+            Event::Withheld { .. } => Some("named"),
             Event::Detached { .. } if change.cause == Cause::Deadline => Some("abandoned"),
             _ => None,
         }));
@@ -281,9 +286,17 @@ fn histories_reach_lost_pods_attachments_and_sessions() {
     }
     let states =
         ["lost", "abandoned", "reserved", "granted", "kept", "anew", "second", "failover", "excluded", "witnesses"];
-    for case in
-        states.into_iter().chain(["migrating", "InUse", "Detached", "OtherPod", "Unreserved", "NoAgent", "NotYet"])
-    {
+    for case in states.into_iter().chain([
+        "migrating",
+        "InUse",
+        "Detached",
+        "OtherPod",
+        "Unreserved",
+        "NoAgent",
+        "NotYet",
+        "retained",
+        "named",
+    ]) {
         assert!(counts.get(case).is_some_and(|count| *count >= 3), "too few histories reach {case}: {counts:?}");
     }
 }

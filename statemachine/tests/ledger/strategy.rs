@@ -21,6 +21,7 @@ use proptest::sample::select;
 mod attachments;
 mod conflicts;
 mod loss;
+mod returning;
 mod sessions;
 mod stories;
 mod tenants;
@@ -56,9 +57,13 @@ pub fn entries(steps: &[Step]) -> Vec<Entry> {
 }
 
 /// The entry with revisions of grants that there are before it, where a release is to name such a one.
+/// A `SetAside` from [`returning::any_holder`] takes the address from whoever has it.
 pub fn resolved(entry: &Entry, rows: &BTreeMap<Key, Row>) -> Entry {
     let mut entry = entry.clone();
     for command in &mut entry.commands {
+        if let Action::SetAside(items) = &mut command.action {
+            returning::resolve_holders(items, rows);
+        }
         let Action::ReleaseGrant(ReleaseGrant { owner, revision: Some(revision), .. }) = &mut command.action else {
             continue;
         };
@@ -101,9 +106,12 @@ pub fn history(batch: usize) -> BoxedStrategy<Vec<Step>> {
     let carried = option::weighted(0.2, (gateway(batch), any::<prop::sample::Index>()));
     let withheld =
         option::weighted(0.4, (prop_oneof![3 => conflicts(batch), 1 => zones(batch)], any::<prop::sample::Index>()));
-    (prelude(), vec(step, 1..40), attached, carried, story(), story(), withheld)
-        .prop_map(|(mut all, mut steps, attached, carried, one, other, withheld)| {
-            for (story, at) in attached.into_iter().chain(carried).chain(withheld).chain(one).chain(other) {
+    let returned = option::weighted(0.4, (returning::returning_owners(batch), any::<prop::sample::Index>()));
+    (prelude(), vec(step, 1..40), attached, carried, story(), story(), withheld, returned)
+        .prop_map(|(mut all, mut steps, attached, carried, one, other, withheld, returned)| {
+            for (story, at) in
+                attached.into_iter().chain(carried).chain(withheld).chain(one).chain(other).chain(returned)
+            {
                 let at = at.index(steps.len());
                 steps.splice(at..at, story);
             }

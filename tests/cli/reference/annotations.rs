@@ -21,7 +21,7 @@ const LAST_VALID: &str = "the last valid value";
 const REFUSED: &str = "the last valid version of the whole Egress";
 const POOLS: &str = "IPPool, ExternalIPPool";
 
-pub const ALL: [Annotation; 23] = [
+pub const ALL: [Annotation; 26] = [
     Annotation {
         name: annotations::POOLS,
         examples: &["pods", "pods,six"],
@@ -34,7 +34,7 @@ pub const ALL: [Annotation; 23] = [
     Annotation {
         name: annotations::FIXED,
         examples: &["10.0.1.40,10.0.1.41"],
-        objects: "Pod template; with `holdfast-ipam` also a Pod outside a StatefulSet",
+        objects: "Pod template; with `holdfast-ipam` also a Pod outside a StatefulSet, or a [VM](../virtual-machines.md#choose-or-change-an-ip)",
         text: "Specific IPs, comma-separated. In a StatefulSet, the n-th IP of each family goes to the n-th ordinal. \
                It has no effect unless a pool is named.",
         default: "none",
@@ -68,11 +68,36 @@ pub const ALL: [Annotation; 23] = [
     Annotation {
         name: annotations::WHEN_DELETED,
         examples: &["7d"],
-        objects: "StatefulSet",
-        text: "What happens to the IPs when the StatefulSet is deleted: `release`, \
+        objects: "StatefulSet; [Pod outside a StatefulSet](../operator-pods.md)",
+        text: "What happens to the IPs when the object is deleted: `release`, \
                or a duration after which they are released.",
         default: "`release`",
-        fallback: "the longest duration",
+        fallback: "the longest duration, or `7d` for a Pod",
+    },
+    Annotation {
+        name: annotations::IDENTITY,
+        examples: &["ldap"],
+        objects: "Pod with `holdfast.dev/when-deleted`",
+        text: "The name under which its IPs wait for the next Pod.",
+        default: "the Pod's name",
+        fallback: "the Pod does not start",
+    },
+    Annotation {
+        name: annotations::IDENTITY_LABELS,
+        examples: &["app,ceph_daemon_id"],
+        objects: "Pod with `holdfast.dev/when-deleted`",
+        text: "Label keys, comma-separated, whose values are that name when joined with `.`.",
+        default: "none",
+        fallback: "the Pod does not start",
+    },
+    Annotation {
+        name: annotations::RECORD,
+        examples: &[],
+        objects: "Holdfast writes it on StatefulSets, Pods and IPAMClaims",
+        text: "The object's IPs, for a [restore](../operations/backup-and-restore.md#restore-workloads-with-velero). \
+               Keep it out of your manifests.",
+        default: "none",
+        fallback: "it is replaced",
     },
     Annotation {
         name: annotations::COOL_DOWN,

@@ -76,6 +76,8 @@ pub enum EventReason {
     NotFullyApplied,
     /// A BGP password is missing or too long, or its Secret cannot be read.
     PasswordUnavailable,
+    /// An owner got other IPs than it had.
+    Renumbered,
 }
 
 /// The priority of an Event when the rate limit is reached.

@@ -294,7 +294,7 @@ waiting:
     meaning: A requested IP is in none of the requested pools.
     remedy: Fix the IP or the pool list.
   - reason: AddressWithheld
-    meaning: A requested IP is a Node's, the subnet's network or broadcast address, or excluded by the pool.
+    meaning: A requested IP is a Node's, the subnet's network or broadcast address, excluded, or named by another object.
     remedy: Request another IP, or change `holdfast.dev/exclude`.
   - reason: FixedAddressMissing
     meaning: "`ipam.antrea.io/pod-ips` lists fewer IPs than there are replicas."
@@ -349,7 +349,7 @@ rejections:
     meaning: The IP is in none of the requested pools.
     remedy: Fix the IP or the pool list.
   - reason: AddressWithheld
-    meaning: The IP is a Node's, the subnet's network or broadcast address, or excluded by the pool.
+    meaning: The IP is a Node's, the subnet's network or broadcast address, excluded, or named by another object.
     remedy: Request another IP, or change `holdfast.dev/exclude`.
   - reason: PoolExhausted
     meaning: The pool has no free IP.
@@ -550,8 +550,13 @@ events:
   - reason: AddressWithheld
     type: Warning
     object: StatefulSet, Pod, Egress, pools, Node
-    meaning: An owner keeps an IP that is a Node's, the subnet's network or broadcast address, or excluded by the pool.
+    meaning: An owner keeps an IP that is a Node's, the subnet's network or broadcast address, excluded, or named by another object.
     remedy: Move the owner to another IP.
+  - reason: Renumbered
+    type: Warning
+    object: StatefulSet, Pod, IPAMClaim, Egress, Cilium policy
+    meaning: The owner got other IPs than it had. The message has both.
+    remedy: Update the firewall rules, or request the previous IPs. `holdfast explain IP` shows who has one now.
   - reason: NotFullyApplied
     type: Warning
     object: BGPPolicy

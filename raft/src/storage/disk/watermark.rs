@@ -107,8 +107,8 @@ fn quorum_lacks_space(voters: &[VoterSpace], bytes: u64) -> bool {
     !less.is_empty() && enough.len() <= voters.len() / 2
 }
 
-/// Whether an action releases something, bounds the history, or reports on a Node, its agent or the end of a Pod. Every
-/// other action adds or moves rows.
+/// Whether an action releases something, bounds the history, or reports on a Node, its agent, the end of a Pod or
+/// the IPs of another object. Every other action adds or moves rows.
 fn is_allowed_on_low_disk(action: &Action) -> bool {
     if let Action::PutSettings(put) = action {
         return PutSettings { history_rows: None, history_age: None, force: false, ..*put } == PutSettings::default();
@@ -133,6 +133,8 @@ fn is_allowed_on_low_disk(action: &Action) -> bool {
             | Action::PutExclusions(_)
             | Action::Extended(Extended::Node { .. })
             | Action::Decline(_)
+            | Action::ReleaseSetAside(_)
+            | Action::Withhold(_)
     )
 }
 

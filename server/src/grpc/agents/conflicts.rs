@@ -1,8 +1,8 @@
 //! Address conflicts that keep a Pod from starting: another host or Pod uses the IP.
 
-use holdfast_statemachine::attachment::{Decline, Detach};
+use holdfast_statemachine::attachment::{Attach, Decline, Detach};
 use holdfast_statemachine::row::Holder;
-use holdfast_statemachine::{Action, Ledger, Rejection, address, rules};
+use holdfast_statemachine::{Action, Ledger, Name, Rejection, address, rules};
 
 /// Six pairs of hexadecimal digits. The text ends up in Events and on terminals.
 fn is_mac(text: &str) -> bool {
@@ -32,6 +32,18 @@ pub fn build_decline_actions<'a>(
     declines.sort_by_key(|it| it.address);
     declines.dedup_by_key(|it| it.address);
     declines.into_iter().map(Action::Decline).collect()
+}
+
+/// Explains why a Pod's IPAMClaim has another IP than the Pod requests.
+pub fn explain_unmoved_claim(rejection: &Rejection, attach: &Attach) -> String {
+    let Rejection::OwnerHolds { owner, address, .. } = rejection else { return rejection.to_string() };
+    let requested: Vec<String> = attach.addresses.iter().map(ToString::to_string).collect();
+    format!("{owner} still has {address}, not {}: see its status and Events", requested.join(", "))
+}
+
+/// Explains why a second NIC cannot use the IPAMClaim of the interface `first`.
+pub fn explain_shared_claim(claim: &Name, first: &Name) -> String {
+    format!("interface {first} of this Pod already has the IP of IPAMClaim {claim}: give each NIC a network of its own")
 }
 
 /// Adds the cause or the remedy to a rejection, if another Pod has the address or the pool's ranges are not in effect.

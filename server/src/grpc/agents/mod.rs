@@ -18,7 +18,8 @@ use holdfast_k8s_translate::annotations;
 use holdfast_raft::Node;
 use holdfast_statemachine::attachment::{Attach, DeleteAgent, Detach, PutAgent};
 use holdfast_statemachine::command::StatefulSetId;
-use holdfast_statemachine::{Action, Command, Mode, Name, Rejection, Source, Waiting};
+use holdfast_statemachine::set_aside::{AttachRetained, PodIdentity, SetAside};
+use holdfast_statemachine::{Action, Command, Ledger, Mode, Name, Rejection, Source, Waiting, rules};
 use tokio::time::timeout_at;
 use tonic::{Request, Response, Status};
 
@@ -27,7 +28,7 @@ use super::kubernetes::Kubernetes;
 use super::status::{self, invalid, refused, unavailable};
 use crate::auth::{Audit, Caller, Role};
 use crate::wire::Invalid;
-use ipam_claims::ClaimedInterface;
+use ipam_claims::VmInterface;
 use last_seen::LastSeen;
 
 /// How long one Attach waits for a pending allocation. The agent then retries, and so detects a hung leader.
@@ -56,6 +57,28 @@ impl AgentCall {
     /// source.
     fn build_command(&self, action: Action) -> Command {
         Command { source: Source::Kubernetes, only_in_term: Some(self.term), action }
+    }
+}
+
+/// What the Pod object adds to an Attach.
+#[derive(Default)]
+struct PodFacts {
+    /// The reservations in which the bridge must bind the Pod first.
+    reservations: Vec<StatefulSetId>,
+    vm: VmInterface,
+    identity: Option<PodIdentity>,
+    /// The recorded addresses of a restored Pod that are not set aside yet.
+    preferences: Vec<SetAside>,
+}
+
+impl PodFacts {
+    fn build_action(&self, ledger: &Ledger, pods: &PodView, attach: &Attach) -> Result<Action, Unserved> {
+        let identity = self.identity.clone().filter(|_| rules::returns_addresses(ledger.tables().clock().rules));
+        Ok(match (self.vm.build_action(ledger, pods, attach)?, identity) {
+            (Some(claimed), _) => claimed,
+            (None, Some(identity)) => Action::AttachRetained(AttachRetained::new(attach.clone(), identity)),
+            (None, None) => Action::Attach(attach.clone()),
+        })
     }
 }
 
@@ -210,22 +233,28 @@ impl AgentService {
         })
     }
 
-    /// Completes the Attach from the Pod object. Returns the reservations in which the bridge must bind the Pod first,
-    /// and the interface's IPAMClaim.
+    /// Completes the Attach from the Pod object.
     async fn fill_attach_from_pod(
         &self,
         call: &AgentCall,
         attach: &mut Attach,
         in_use: bool,
-    ) -> Result<(Vec<StatefulSetId>, Option<ClaimedInterface>), AttachError> {
+    ) -> Result<PodFacts, AttachError> {
         if in_use && let Some(uid) = self.previous_sandbox_pod_uid(attach) {
             attach.pod.uid = uid;
             // If the earlier sandbox ends first, nothing may be allocated to this Pod, which was not checked.
             attach.pools.clear();
-            return Ok((Vec::new(), None));
+            return Ok(PodFacts::default());
         }
-        let wish = timeout_at(call.deadline.into(), call.pods.resolve_request(&attach.id.node, &attach.pod)).await;
-        let wish = wish.map_err(|_| unavailable("the Kubernetes API is not responding", None))??;
+
+        let resolved = timeout_at(call.deadline.into(), call.pods.resolve_pod(&attach.id.node, &attach.pod)).await;
+        let resolved = resolved.map_err(|_| unavailable("the Kubernetes API is not responding", None))??;
+        if !in_use {
+            resolved.check_network(&attach.id.interface)?;
+        }
+        let preferences = self.node.read(|ledger| resolved.list_preferences(ledger));
+        let wish = resolved.request;
+
         (attach.pod.uid, attach.namespace_labels) = (wish.uid, wish.namespace_labels);
         let is_annotated = attach.pools.is_empty() || attach.pools == wish.pools;
         if attach.addresses.is_empty() {
@@ -245,27 +274,31 @@ impl AgentService {
                 format!("network {network} has no pools configured: annotate the Pod or its Namespace with {key}");
             return Err(refused(&why).into());
         }
-        let claim = wish.claims.into_iter().find(|it| it.interface == attach.id.interface);
-        Ok((wish.reservations, claim.map(|it| ClaimedInterface { claim: it.claim, launcher: wish.launcher, in_use })))
+
+        let claim = wish.claims.into_iter().find(|it| it.interface == attach.id.interface).map(|it| it.claim);
+        let vm = VmInterface { claim, launcher: wish.launcher, in_use };
+        Ok(PodFacts { reservations: wish.reservations, vm, identity: resolved.identity, preferences })
     }
 
     /// Proposes an attachment as soon as the ledger accepts it. Waits for at most `ATTACH_WAIT`. Returns whether it
     /// has an IPAMClaim's addresses for the target of a live migration.
     async fn propose_attach(&self, call: &AgentCall, mut attach: Attach, in_use: bool) -> Result<bool, AttachError> {
         let until = call.deadline.min(Instant::now() + ATTACH_WAIT);
-        let (reservations, claim) = self.fill_attach_from_pod(call, &mut attach, in_use).await?;
+        let facts = self.fill_attach_from_pod(call, &mut attach, in_use).await?;
+        if !facts.preferences.is_empty() && !in_use {
+            self.propose_actions(call, [Action::SetAside(facts.preferences.clone())]).await?;
+        }
+
         let pod = &attach.pod;
         let mut revision = self.node.subscribe();
         loop {
             revision.mark_unchanged();
             let is_unbound = |id: &StatefulSetId| !self.node.read(|ledger| ledger.is_bound_in(id, &pod.uid));
-            let unattached = if reservations.iter().any(is_unbound) {
+            let unattached = if facts.reservations.iter().any(is_unbound) {
                 AttachError::NotYet(format!("Pod {}/{} is not bound to its ordinal yet", pod.namespace, pod.name))
             } else {
-                let command = call.build_command(match &claim {
-                    Some(claim) => self.node.read(|ledger| claim.build_action(ledger, &call.pods, attach.clone()))?,
-                    None => Action::Attach(attach.clone()),
-                });
+                let command =
+                    call.build_command(self.node.read(|ledger| facts.build_action(ledger, &call.pods, &attach))?);
                 let is_claimed = matches!(command.action, Action::AttachClaim(_));
                 // Keep commands that would be rejected out of the log.
                 let refusal = match self.node.preview(&command) {
@@ -273,13 +306,29 @@ impl AgentService {
                     Err(rejection) => Some(rejection),
                 };
                 match refusal {
-                    None => return Ok(is_claimed && claim.is_some_and(|it| it.is_migration_target())),
+                    None => return Ok(is_claimed && facts.vm.is_migration_target()),
                     Some(Rejection::Detached { .. }) => return Err(AttachError::Detached),
                     // The bridge may be a moment behind the claim.
                     Some(Rejection::Unknown { kind, name }) if kind == "IPAMClaim" => AttachError::NotYet(format!(
                         "IPAMClaim {}/{name} has no IP yet: see its status and Events",
                         pod.namespace
                     )),
+                    // The bridge may be about to move the claim to the IP that the Pod requests.
+                    Some(late @ Rejection::OwnerHolds { .. }) if is_claimed => {
+                        AttachError::NotYet(conflicts::explain_unmoved_claim(&late, &attach))
+                    }
+                    Some(Rejection::InUse { by, pod: user, .. })
+                        if is_claimed && user.uid == pod.uid && by.interface != attach.id.interface =>
+                    {
+                        return Err(refused(&conflicts::explain_shared_claim(
+                            &facts.vm.claim.unwrap_or_default(),
+                            &by.interface,
+                        ))
+                        .into());
+                    }
+                    Some(Rejection::OtherPod { pod: other }) if other.name != pod.name => {
+                        AttachError::NotYet(format!("Pod {} has the same identity and still holds its IPs", other.name))
+                    }
                     Some(passing) if is_transient(&passing) => AttachError::NotYet(passing.to_string()),
                     // A restored ledger has sandboxes that ended long ago. An agent reports their ends once it has the
                     // list, and after its running sandboxes, so waiting here for its own would be in vain.

@@ -97,6 +97,17 @@ impl Holders {
         addresses_of(&self.cooling, owner.clone()).collect()
     }
 
+    /// The addresses in cool-down that a StatefulSet held on any network.
+    pub(in crate::ledger) fn cooling_addresses_of_set<'a>(
+        &'a self,
+        set: &'a StatefulSetId,
+    ) -> impl Iterator<Item = IpAddr> + 'a {
+        let on_networks = self.cooling.iter_from(&(OwnerKey::Reservation(set.on_network("")), LOWEST));
+        let on_networks =
+            on_networks.take_while(|(owner, _)| matches!(owner, OwnerKey::Reservation(id) if set.includes(id)));
+        addresses_of(&self.cooling, OwnerKey::Reservation(set.clone())).chain(on_networks.map(|(_, address)| address))
+    }
+
     pub(super) fn insert(&mut self, holder: &Holder, address: IpAddr) {
         match holder {
             Holder::Ordinal { id, ordinal, former } => {

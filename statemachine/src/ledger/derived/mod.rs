@@ -18,6 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::Bound;
 
+use crate::address_user::AddressUser;
 use crate::attachment::AttachmentId;
 use crate::holder::Holder;
 use crate::kinds::Kind;
@@ -25,8 +26,8 @@ use crate::object::{PoolId, PoolKind, StatefulSetId};
 use crate::packed::{PackedSet, pack_enum};
 use crate::row::{
     AdoptionRow, AgentRow, AttachmentRow, CoolingRow, EgressItemRow, EgressRest, EgressRow, EgressSpread, GrantRow,
-    LostRow, NodeRow, OrdinalRow, PlacementRow, PoolRow, PoolUse, PoolUser, PoolWork, ReservationRow, RetiredRow,
-    RunningRow,
+    IdentityRow, LostRow, NodeRow, OrdinalRow, PlacementRow, PoolRow, PoolUse, PoolUser, PoolWork, ReservationRow,
+    RetiredRow, RunningRow,
 };
 use crate::scheduler::{AddressInput, NodeInput, Scheduler};
 use crate::session::{ExclusionRow, Liveness, Session};
@@ -58,6 +59,10 @@ pub(super) struct Derived {
     pub(super) attached: BTreeSet<(IpAddr, AttachmentId)>,
     /// The Nodes that have each address.
     pub(super) nodes_by_address: NodesByAddress,
+    /// The objects that name each address.
+    pub(super) users_by_address: BTreeMap<IpAddr, BTreeSet<AddressUser>>,
+    /// The addresses that Pods hold under each identity, by Namespace and name.
+    pub(super) addresses_by_identity: BTreeMap<(Name, Name), BTreeSet<IpAddr>>,
     pub(super) deadlines: PackedSet<(Millis, Deadline)>,
     pub(super) pool_users: PoolUsers,
     /// Reservations with work that entries left to the next.
@@ -254,6 +259,8 @@ impl Derive for GrantRow {
         old: Option<&GrantRow>,
         new: Option<&GrantRow>,
     ) {
+        derived.requeue_if_named(*address);
+
         let pool = |row: Option<&GrantRow>| row.map(|row| row.pool.clone());
         let (before, now) = (pool(old), pool(new));
         if before != now {
@@ -320,6 +327,8 @@ impl Derive for CoolingRow {
             derived.holders.start_cooling(&row.former, *address);
             derived.spaces.start_cooling(*address, row);
         }
+        derived.requeue_if_named(*address);
+
         let closed = [old, new].map(|row| row.filter(|row| row.is_closed()));
         for row in closed.iter().flatten() {
             // Others may get a reopened address, and the previous holder may get a closed one.
@@ -337,6 +346,18 @@ impl Derive for CoolingRow {
             && let Some(pool) = derived.spaces.pool_containing(*address).cloned()
         {
             derived.waiters.freed(&pool, *address);
+        }
+    }
+}
+
+impl Derive for IdentityRow {
+    fn update_indexes(derived: &mut Derived, _: &Tables, address: &IpAddr, old: Option<&Self>, new: Option<&Self>) {
+        let key = |row: &IdentityRow| (row.namespace.clone(), row.identity.name.clone());
+        if let Some(row) = old {
+            remove_from(&mut derived.addresses_by_identity, &key(row), address);
+        }
+        if let Some(row) = new {
+            insert_into(&mut derived.addresses_by_identity, &key(row), *address);
         }
     }
 }

@@ -1,10 +1,11 @@
-//! Index of the Nodes' addresses, and what each pool withholds (R25.1).
+//! Indexes of the addresses that Nodes have and that other objects name, and what each pool withholds (R25.1).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use super::sets::{insert_into, remove_from};
 use super::{Derive, Derived};
+use crate::address_user::{AddressUser, NamedAddresses};
 use crate::row::{Clock, NodeAddresses, PoolExclusions};
 use crate::{Mode, Name, PoolId, Range, Tables, Withheld, pool_spec, rules};
 
@@ -36,23 +37,59 @@ impl Derive for NodeAddresses {
             insert_into(&mut derived.nodes_by_address, address, node.clone());
         }
         for &address in before.iter().chain(now) {
-            let Some(pool) = derived.spaces.pool_containing(address).cloned() else { continue };
-            let is_withheld = derived.find_withheld(tables, &pool, address).is_some();
-            if derived.spaces.set_address_withheld(&pool, address, is_withheld) {
-                derived.waiters.requeue_all();
-            }
+            derived.update_withheld_address(tables, address);
+        }
+    }
+}
+
+impl Derive for NamedAddresses {
+    fn update_indexes(
+        derived: &mut Derived,
+        tables: &Tables,
+        user: &AddressUser,
+        old: Option<&Self>,
+        new: Option<&Self>,
+    ) {
+        let [before, now] = [old, new].map(|row| row.map(|row| row.addresses.as_slice()).unwrap_or_default());
+        for address in before {
+            remove_from(&mut derived.users_by_address, address, user);
+        }
+        for address in now {
+            insert_into(&mut derived.users_by_address, address, user.clone());
+        }
+
+        for &address in before.iter().chain(now) {
+            derived.update_withheld_address(tables, address);
         }
     }
 }
 
 impl Derived {
+    /// Whether a waiter can have a named address depends on more than the free space, which is all that waiters watch.
+    pub(super) fn requeue_if_named(&mut self, address: IpAddr) {
+        if self.users_by_address.contains_key(&address) {
+            self.waiters.requeue_all();
+        }
+    }
+
+    fn update_withheld_address(&mut self, tables: &Tables, address: IpAddr) {
+        let Some(pool) = self.spaces.pool_containing(address).cloned() else { return };
+        let is_withheld = self.find_withheld(tables, &pool, address).is_some();
+
+        if self.spaces.set_address_withheld(&pool, address, is_withheld) {
+            self.waiters.requeue_all();
+        } else {
+            self.requeue_if_named(address);
+        }
+    }
+
     pub(in crate::ledger) fn find_withheld(&self, tables: &Tables, pool: &PoolId, address: IpAddr) -> Option<Withheld> {
         let all = self.list_withheld(tables, pool, &[Range::new(address, address)?]);
         all.into_iter().find(|(range, _)| range.contains(address)).map(|(_, why)| why)
     }
 
-    /// The ranges that a pool withholds and why, in the order of R25.1. They may overlap, or be outside the pool. Node
-    /// addresses are listed only `within` these ranges.
+    /// The ranges that a pool withholds and why, in the order of R25.1. They may overlap, or be outside the pool. The
+    /// addresses of Nodes and other objects are listed only `within` these ranges.
     fn list_withheld(&self, tables: &Tables, pool: &PoolId, within: &[Range]) -> Vec<(Range, Withheld)> {
         let Some(row) = tables.pools().get(pool).filter(|_| rules::avoids_conflicts(tables.clock().rules)) else {
             return Vec::new();
@@ -68,14 +105,21 @@ impl Derived {
         }
         let excluded = tables.pool_exclusions().get(pool).into_iter().flat_map(|row| &row.ranges);
         all.extend(excluded.map(|range| (*range, Withheld::Excluded)));
+
+        let named = within.iter().flat_map(|range| self.users_by_address.range(range.first()..=range.last()));
+        all.extend(named.filter_map(|(address, users)| {
+            Some((Range::new(*address, *address)?, Withheld::NamedBy(users.first()?.clone())))
+        }));
         all
     }
 
     pub(super) fn update_withheld(&mut self, tables: &Tables, pool: &PoolId) {
         let Some(row) = tables.pools().get(pool) else { return };
-        let ranges: Vec<Range> =
-            self.list_withheld(tables, pool, &row.ranges).into_iter().map(|(range, _)| range).collect();
-        if self.spaces.set_withheld(pool, &ranges) {
+        let withheld = self.list_withheld(tables, pool, &row.ranges);
+        let has_named = withheld.iter().any(|(_, why)| matches!(why, Withheld::NamedBy(_)));
+        let ranges: Vec<Range> = withheld.into_iter().map(|(range, _)| range).collect();
+
+        if self.spaces.set_withheld(pool, &ranges) || has_named {
             self.waiters.requeue_all();
         }
     }

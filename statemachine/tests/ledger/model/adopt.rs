@@ -53,6 +53,7 @@ impl Model {
                 | Action::ReleaseRetained(_)
                 | Action::Attach(_)
                 | Action::AttachClaim(_)
+                | Action::AttachRetained(_)
         );
         if self.adopting() && chooses {
             return Err(Rejection::NotAdopted);
@@ -80,7 +81,11 @@ impl Model {
             | Action::DeleteAgent(_)
             | Action::Attach(_)
             | Action::AttachClaim(_)
+            | Action::AttachRetained(_)
             | Action::Detach(_) => Some("holdfast-ipam"),
+            Action::SetAside(_) => Some("SetAside"),
+            Action::RetainPod(_) => Some("RetainPod"),
+            Action::Withhold(_) => Some("Withhold"),
             Action::Decline(_) => Some("holdfast-announce"),
             Action::PutSessions(_) | Action::PutWitnesses(_) | Action::PutExclusions(_) => Some("the Egress gateway"),
             _ => None,
@@ -213,7 +218,9 @@ impl Model {
                 self.record_conflict(&conflict);
                 notes.push(Note::Conflict(conflict));
             }
-            self.cooling.retain(|cools, row| *cools != address || row.until.is_none());
+            if !self.is_in_use(address) {
+                self.cooling.remove(&address);
+            }
         }
         self.let_pools_go_on();
         Ok(Outcome { notes, ..Outcome::default() })

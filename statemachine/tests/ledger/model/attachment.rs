@@ -229,6 +229,7 @@ impl Model {
         &mut self,
         source: &Source,
         attach: &Attach,
+        identity: Option<&Name>,
     ) -> Result<Vec<InterfaceAddress>, Rejection> {
         let named = self.pools_to_attach(attach)?;
         let (mut found, mut lacking, mut asked) = (Vec::<IpAddr>::new(), Vec::<PoolId>::new(), Vec::<IpAddr>::new());
@@ -260,7 +261,7 @@ impl Model {
         let holder = Holder::Pod { pod: pod_ref(&pod), source: source.clone() };
         let grant = Grant { owner: Owner::Pod(pod), kind: PoolKind::IpPool, pools: Vec::new(), addresses: asked };
         let before = self.grants.clone();
-        self.grant_new(&holder, &grant, &lacking)?;
+        self.grant_new((&holder, identity), &grant, &lacking)?;
         found.extend(self.grants.keys().filter(|address| !before.contains_key(*address)));
         found.sort_unstable();
         Ok(found.into_iter().map(|address| self.with_subnet(address)).collect())
@@ -336,8 +337,8 @@ impl Model {
             self.emit(Event::Detached { id: id.clone(), had: Some((one.address, row.pod.clone())) });
         }
         for address in row.addresses.iter().map(|one| one.address) {
-            let is_freed = !self.grants.contains_key(&address);
-            if is_freed && !self.is_attached(address) && !self.lost.contains_key(&address) {
+            let is_kept = self.cooling.get(&address).is_some_and(|row| row.until.is_none());
+            if is_kept && !self.is_in_use(address) {
                 self.pods_ended(address);
             }
         }

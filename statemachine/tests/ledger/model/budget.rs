@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use holdfast_statemachine::attachment::AttachmentId;
 use holdfast_statemachine::command::{ObjectId, Retention, StatefulSetId};
 use holdfast_statemachine::row::Pending;
-use holdfast_statemachine::{Cause, Event, Millis, Name, PoolId, Revision, Waiting};
+use holdfast_statemachine::{Cause, Millis, Name, PoolId, Revision, Waiting};
 
 use super::Model;
 
@@ -44,10 +44,7 @@ impl Model {
             {
                 None => return,
                 Some((_, Passed::Retention(id, ordinal))) => self.end_retention(&id, ordinal),
-                Some((_, Passed::CoolDown(address))) => {
-                    self.cooling.remove(&address);
-                    self.emit(Event::Cooled { address });
-                }
+                Some((_, Passed::CoolDown(address))) => self.end_cooling(address),
                 Some((_, Passed::LostPods(address))) => self.end_lost_pods(address),
                 Some((_, Passed::Attachment(id))) => self.end_attachment(&id),
             }
@@ -179,7 +176,7 @@ impl Model {
         let work = self.reservations[id].pending.expect("there is work to do");
         let mut served = None;
         if let Some(spec) = self.spec(id).filter(|_| work.plan) {
-            let stopped = !self.restore_former(id);
+            let stopped = !self.return_to_ordinals(id, &spec) || !self.restore_former(id);
             let done = if stopped { None } else { Some(self.serve(id)).filter(|served| !served.stopped) };
             self.spent += u64::from(spec.replicas) / 64;
             if done.is_none() {

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use holdfast_statemachine::address_user::{AddressUser, NamedAddresses, UserKind, Withhold};
 use holdfast_statemachine::adopt::Mode;
 use holdfast_statemachine::attachment::Decline;
 use holdfast_statemachine::command::{Grant, ObjectId, Owner, PodOwner, PutNode, PutPool};
@@ -40,19 +41,69 @@ impl Model {
                 _ => {}
             }
         }
-        let excluded = &self.pool_exclusions.get(pool)?.ranges;
-        excluded.iter().any(|range| range.contains(address)).then_some(Withheld::Excluded)
+        let mut excluded = self.pool_exclusions.get(pool).into_iter().flat_map(|row| &row.ranges);
+        if excluded.any(|range| range.contains(address)) {
+            return Some(Withheld::Excluded);
+        }
+        self.users_naming(address).into_iter().next().map(Withheld::NamedBy)
     }
 
-    /// R25.3, R25.4
-    pub(super) fn withheld_by_name(&self, address: IpAddr) -> Option<Withheld> {
-        self.withheld(address).filter(|_| !self.adopting() && !self.is_closed(address))
+    fn users_naming(&self, address: IpAddr) -> Vec<AddressUser> {
+        self.named.iter().filter(|(_, row)| row.addresses.contains(&address)).map(|(user, _)| user.clone()).collect()
+    }
+
+    /// R25.3, R25.4, R25.17
+    pub(super) fn withheld_by_name(&self, address: IpAddr, owner: &Holder) -> Option<Withheld> {
+        self.withheld_from(address, owner).filter(|_| !self.adopting() && !self.is_closed(address))
+    }
+
+    fn withheld_from(&self, address: IpAddr, owner: &Holder) -> Option<Withheld> {
+        let why = self.withheld(address)?;
+        if !matches!(why, Withheld::NamedBy(_)) {
+            return Some(why);
+        }
+
+        let users = self.users_naming(address);
+        let admits = |user: &AddressUser| match (user.kind, owner) {
+            (UserKind::Service, Holder::Named { name, .. }) => {
+                *name == format!("Service {}/{}", user.namespace, user.name)
+            }
+            (UserKind::CiliumPolicy, Holder::Egress { name }) => name.starts_with("cilium:"),
+            (UserKind::IpamClaim, Holder::Ordinal { id, .. }) => users.iter().any(|it| {
+                it.kind == UserKind::IpamClaim
+                    && it.namespace == id.namespace
+                    && id.name == format!("ipamclaim:{}", it.name)
+            }),
+            (UserKind::VmPod, Holder::Ordinal { id, .. }) => {
+                id.namespace == user.namespace && id.name.starts_with("ipamclaim:")
+            }
+            (UserKind::VmPod, Holder::Pod { pod, .. }) => pod.namespace == user.namespace && pod.name == user.name,
+            _ => false,
+        };
+        users.iter().find(|user| !admits(user)).cloned().map(Withheld::NamedBy)
+    }
+
+    /// R25.16
+    pub(super) fn withhold(&mut self, Withhold { user, addresses, .. }: &Withhold) -> Verdict {
+        if addresses.len() > 256 {
+            return Err(malformed("addresses"));
+        }
+
+        let old = self.named.remove(user).map(|row| row.addresses).unwrap_or_default();
+        if !addresses.is_empty() {
+            self.named.insert(user.clone(), NamedAddresses::new(addresses.clone()));
+        }
+        if old != *addresses {
+            self.emit(Event::Withheld { user: user.clone(), addresses: addresses.clone() });
+        }
+        Ok(Outcome::default())
     }
 
     /// R25.5
     pub(super) fn notes_on_withheld(&self, action: &Action) -> Vec<Note> {
         let is_concerned = |address: &IpAddr| match action {
             Action::PutPool(put) => self.gives(&put.pool, *address),
+            Action::Withhold(withhold) => withhold.addresses.contains(address),
             Action::PutNode(put) => self.node_addresses.get(&put.name).is_some_and(|it| it.addresses.contains(address)),
             Action::Grant(Grant { owner: Owner::Pod(PodOwner { ordinal: Some(_), .. }), addresses, .. }) => {
                 addresses.contains(address)
@@ -61,7 +112,11 @@ impl Model {
         };
         let held = self.grants.iter().filter(|(address, _)| is_concerned(address));
         let notes = held.filter_map(|(address, row)| {
-            Some(Note::Withheld { address: *address, by: row.holder.clone(), why: self.withheld(*address)? })
+            Some(Note::Withheld {
+                address: *address,
+                by: row.holder.clone(),
+                why: self.withheld_from(*address, &row.holder)?,
+            })
         });
         notes.take(16).collect()
     }
@@ -166,6 +221,7 @@ impl Model {
             return Ok(Outcome::default());
         };
         if holder.is_some() {
+            self.identities.remove(&address);
             self.free(address);
         }
         let (since, until) = (self.time(), Some(self.time() + 24 * 3_600_000));

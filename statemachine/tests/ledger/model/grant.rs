@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use holdfast_statemachine::command::{
-    DeleteEgress, DeleteNode, DeletePool, Gone, Grant, ObjectId, Owner, OwnerRef, PodOwner, ReleaseGrant,
+    DeleteEgress, DeleteNode, DeletePool, Gone, Grant, Labels, ObjectId, Owner, OwnerRef, PodOwner, ReleaseGrant,
     ReleaseReservation, StatefulSetId, Sweep,
 };
 use holdfast_statemachine::outcome::Note;
@@ -147,7 +147,7 @@ impl Model {
                 self.free(address);
             }
         }
-        self.grant_new(owner, grant, &pools)
+        self.grant_new((owner, None), grant, &pools)
     }
 
     /// The first held address that does not fit the request, if there is one: R9.9, R9.11.
@@ -167,8 +167,17 @@ impl Model {
     }
 
     /// R9.1 to R9.4, R4.16, R20.10
-    pub(super) fn grant_new(&mut self, owner: &Holder, grant: &Grant, pools: &[PoolId]) -> Verdict {
+    pub(super) fn grant_new(
+        &mut self,
+        (owner, identity): (&Holder, Option<&Name>),
+        grant: &Grant,
+        pools: &[PoolId],
+    ) -> Verdict {
         let asked = &grant.addresses;
+        let labels = match &grant.owner {
+            Owner::Named { .. } => Labels::new(),
+            Owner::Pod(pod) => pod.namespace_labels.clone(),
+        };
         let barred = |model: &Model, pool: &PoolId| match &grant.owner {
             Owner::Named { .. } => None,
             Owner::Pod(pod) => model.barred(pool, &pod.namespace, &pod.namespace_labels, 1),
@@ -177,14 +186,16 @@ impl Model {
         for family in Family::ALL {
             let asked = asked.iter().copied().find(|address| Family::of(*address) == family);
             let of_family: Vec<PoolId> = pools.iter().filter(|pool| self.family(pool) == family).cloned().collect();
-            if let Some(address) = asked {
+            if let Some(returning) = self.returning((owner, identity), &labels, &of_family, asked) {
+                found.push(returning);
+            } else if let Some(address) = asked {
                 let pool = of_family.iter().find(|pool| self.gives(pool, address));
                 let named = if of_family.is_empty() { pools.to_vec() } else { of_family.clone() };
                 let pool = pool.ok_or(Rejection::AddressOutside { address, pools: named })?;
                 if let Some(by) = self.taken_by(address, owner) {
                     return Err(Rejection::AddressHeld { address, by });
                 }
-                if let Some(why) = self.withheld_by_name(address) {
+                if let Some(why) = self.withheld_by_name(address, owner) {
                     return Err(Rejection::AddressWithheld { address, why });
                 }
                 if let Some(why) = barred(self, pool) {
@@ -354,7 +365,7 @@ impl Model {
             return match self.taken_by(address, &Holder::Egress { name: name.clone() }) {
                 Some(by) => Err(Waiting::AddressHeld { address, by }),
                 None => self
-                    .withheld_by_name(address)
+                    .withheld_by_name(address, &Holder::Egress { name: name.clone() })
                     .map_or(Ok(address), |why| Err(Waiting::AddressWithheld { address, why })),
             };
         }
@@ -362,6 +373,9 @@ impl Model {
             return Err(Waiting::NotAdopted);
         }
         let owner = Holder::Egress { name: name.clone() };
+        if let Some((_, address)) = self.returning((&owner, None), &Labels::new(), std::slice::from_ref(pool), None) {
+            return Ok(address);
+        }
         let wanted = Wanted { owner: &owner, count: 1, headroom: 0, block_required: false };
         match self.search(&wanted, std::slice::from_ref(pool)) {
             Some(found) => Ok(found[0].1),

@@ -19,6 +19,7 @@ mod placement;
 mod plan;
 mod pool;
 mod reservation;
+mod returning;
 mod search;
 mod session;
 mod tenants;
@@ -28,15 +29,16 @@ mod witness;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use holdfast_statemachine::address_user::{AddressUser, NamedAddresses};
 use holdfast_statemachine::adopt::Adopt;
 use holdfast_statemachine::attachment::{AgentRow, AttachmentId, AttachmentRow};
 use holdfast_statemachine::command::{Extended, ObjectId, StatefulSetId};
 use holdfast_statemachine::outcome::Note;
 use holdfast_statemachine::row::{
-    AdoptionRow, Clock, CoolingRow, EgressRest, EgressRow, GrantRow, Holder, LostRow, NodeRow, OrdinalRow,
-    PlacementRow, PoolRow, PoolUse, PoolWork, ReservationRow, RetiredRow, Settings, Stamp,
+    AdoptionRow, Clock, CoolingRow, EgressRest, EgressRow, EgressSpread, GrantRow, Holder, IdentityRow, LostRow,
+    NodeAddresses, NodeRow, OrdinalRow, PlacementRow, PoolExclusions, PoolRow, PoolUse, PoolWork, ReservationRow,
+    RetiredRow, RunningRow, Settings, Stamp,
 };
-use holdfast_statemachine::row::{EgressSpread, NodeAddresses, PoolExclusions, RunningRow};
 use holdfast_statemachine::session::{ExclusionRow, Liveness, Session};
 use holdfast_statemachine::witness::Witnesses;
 use holdfast_statemachine::{
@@ -81,6 +83,8 @@ pub struct Model {
     node_addresses: BTreeMap<Name, NodeAddresses>,
     running: BTreeMap<(StatefulSetId, u32), RunningRow>,
     spreads: BTreeSet<Name>,
+    identities: BTreeMap<IpAddr, IdentityRow>,
+    named: BTreeMap<AddressUser, NamedAddresses>,
     /// The log index of the entry being applied.
     index: u64,
     changes: Vec<Change>,
@@ -151,6 +155,8 @@ impl Machine for Model {
         rows.extend(
             self.spreads.iter().map(|k| (Key::EgressSpread(k.clone()), Row::EgressSpread(EgressSpread::Zones))),
         );
+        rows.extend(self.identities.iter().map(|(k, r)| (Key::Identity(*k), Row::Identity(r.clone()))));
+        rows.extend(self.named.iter().map(|(k, r)| (Key::NamedAddresses(k.clone()), Row::NamedAddresses(r.clone()))));
         rows
     }
 
@@ -202,6 +208,8 @@ impl Model {
                 (Key::NodeAddresses(key), Row::NodeAddresses(row)) => drop(model.node_addresses.insert(key, row)),
                 (Key::Running(key), Row::Running(row)) => drop(model.running.insert(key, row)),
                 (Key::EgressSpread(key), Row::EgressSpread(EgressSpread::Zones)) => _ = model.spreads.insert(key),
+                (Key::Identity(key), Row::Identity(row)) => drop(model.identities.insert(key, row)),
+                (Key::NamedAddresses(key), Row::NamedAddresses(row)) => drop(model.named.insert(key, row)),
                 (key, row) => panic!("{key:?} does not name {row:?}"),
             }
         }
@@ -298,7 +306,9 @@ impl Model {
             Action::LosePod(lose) => self.lose_pod(lose),
             Action::PutAgent(put) => self.put_agent(put),
             Action::DeleteAgent(delete) => self.delete_agent(delete),
-            Action::Attach(attach) => self.attach(attach, None, |model| model.addresses_to_attach(source, attach)),
+            Action::Attach(attach) => {
+                self.attach(attach, None, |model| model.addresses_to_attach(source, attach, None))
+            }
             Action::AttachClaim(it) => {
                 self.attach(&it.attach, it.migration_peer.as_ref(), |model| model.claimed_addresses(it))
             }
@@ -310,22 +320,31 @@ impl Model {
             Action::Extended(Extended::Node { put, addresses }) => self.put_node_at(source, put, addresses),
             Action::Extended(Extended::ZonalEgress(put)) => self.put_egress(source, put, true),
             Action::Decline(decline) => self.decline(decline),
+            Action::SetAside(items) => self.set_aside(items),
+            Action::ReleaseSetAside(addresses) => self.release_set_aside(addresses),
+            Action::AttachRetained(attach) => self.attach_retained(source, attach),
+            Action::RetainPod(retain) => self.retain_pod(retain),
+            Action::Withhold(withhold) => self.withhold(withhold),
         }
     }
 
-    /// R23.11, R26.3
+    /// R23.11, R26.3, R27.15
     fn refuse_below_version(&self, action: &Action) -> Result<(), Rejection> {
-        let what = match action {
-            Action::PutWitnesses(_) => "PutWitnesses",
-            Action::PutExclusions(_) => "PutExclusions",
-            Action::Extended(Extended::Pool { .. }) => "PutPool with exclusions",
-            Action::Extended(Extended::Node { .. }) => "PutNode with addresses",
-            Action::Extended(Extended::ZonalEgress(_)) => "PutEgress with zones",
-            Action::Decline(_) => "Decline",
-            Action::AttachClaim(_) => "AttachClaim",
+        let (what, needs) = match action {
+            Action::PutWitnesses(_) => ("PutWitnesses", 2),
+            Action::PutExclusions(_) => ("PutExclusions", 2),
+            Action::Extended(Extended::Pool { .. }) => ("PutPool with exclusions", 2),
+            Action::Extended(Extended::Node { .. }) => ("PutNode with addresses", 2),
+            Action::Extended(Extended::ZonalEgress(_)) => ("PutEgress with zones", 2),
+            Action::Decline(_) => ("Decline", 2),
+            Action::AttachClaim(_) => ("AttachClaim", 3),
+            Action::SetAside(_) => ("SetAside", 4),
+            Action::ReleaseSetAside(_) => ("ReleaseSetAside", 4),
+            Action::AttachRetained(_) => ("AttachRetained", 4),
+            Action::RetainPod(_) => ("RetainPod", 4),
+            Action::Withhold(_) => ("Withhold", 4),
             _ => return Ok(()),
         };
-        let needs = if what == "AttachClaim" { 3 } else { 2 };
         if self.clock.rules < needs {
             return Err(Rejection::NotYet { what: what.into(), needs, in_force: self.clock.rules });
         }
@@ -385,6 +404,7 @@ impl Model {
                 self.clock.placements = stamp.revision;
             }
             Event::Cooled { address }
+            | Event::SetAside { address, .. }
             | Event::PodsEnded { address, .. }
             | Event::Declined { address, cooling_until: Some(_), .. } => self.stamp_used(*address, stamp),
             Event::Drained { node, .. } | Event::Fenced { node } => {
@@ -414,6 +434,7 @@ impl Model {
             | Event::Witnesses { .. }
             | Event::Excluded { .. }
             | Event::Running { .. }
+            | Event::Withheld { .. }
             | Event::Declined { .. }
             | Event::Detached { .. } => {}
         }

@@ -83,6 +83,13 @@ pub fn cause(command: &Command) -> Cause {
             ("AttachClaim", format!("{}/{}", it.attach.pod.namespace, it.attach.pod.name).into())
         }
         Action::Attach(attach) => ("Attach", format!("{}/{}", attach.pod.namespace, attach.pod.name).into()),
+        Action::SetAside(_) => ("SetAside", none),
+        Action::ReleaseSetAside(_) => ("ReleaseSetAside", none),
+        Action::AttachRetained(it) => {
+            ("AttachRetained", format!("{}/{}", it.attach.pod.namespace, it.attach.pod.name).into())
+        }
+        Action::RetainPod(it) => ("RetainPod", format!("{}/{}", it.pod.namespace, it.pod.name).into()),
+        Action::Withhold(it) => ("Withhold", it.user.qualified_name().into()),
         Action::Detach(detach) => ("Detach", detach.id.node.clone()),
     };
     Cause::Command { name: name.into(), object, source: command.source.to_string().into() }

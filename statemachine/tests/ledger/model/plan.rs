@@ -57,7 +57,7 @@ impl Model {
     }
 
     /// R5.10
-    fn is_right(&self, spec: &ReserveSpec, ordinal: u32, address: IpAddr) -> bool {
+    pub(super) fn is_right(&self, spec: &ReserveSpec, ordinal: u32, address: IpAddr) -> bool {
         let pool = &self.pool_of(address);
         let named = spec.pools.iter().any(|name| ip_pool(name) == *pool);
         let fixed = fixed(spec, Family::of(address));
@@ -276,7 +276,7 @@ impl Model {
             if let Some(by) = self.taken_by(address, &holder(id, *ordinal, false)) {
                 return Err(Waiting::AddressHeld { address, by });
             }
-            if let Some(why) = self.withheld_by_name(address) {
+            if let Some(why) = self.withheld_by_name(address, &holder(id, *ordinal, false)) {
                 return Err(Waiting::AddressWithheld { address, why });
             }
             found.push((pool.clone(), address));

@@ -54,14 +54,16 @@ impl Model {
     }
 
     pub(super) fn transfer(&mut self, address: IpAddr, to: &Holder) {
+        self.identities.remove(&address);
         let row = self.grants.get_mut(&address).expect("only what is held is transferred");
         let from = std::mem::replace(&mut row.holder, to.clone());
         let pool = row.pool.clone();
         self.emit(Event::Transferred { address, pool, from, to: to.clone() });
     }
 
-    /// R4.2, R4.3, R4.5, R3.30, R4.21, R10.19, R19.9
+    /// R4.2, R4.3, R4.5, R3.30, R4.21, R10.19, R19.9, R27.14
     pub(super) fn free(&mut self, address: IpAddr) {
+        let retention = self.take_retention(address);
         self.unplace(address, MoveReason::AddressGone);
         let GrantRow { pool, holder, .. } = self.grants.remove(&address).expect("only what is held is freed");
         let retired = !self.gives(&pool, address);
@@ -71,9 +73,11 @@ impl Model {
             self.pools.get(&pool).map(|row| row.wanted.cool_down)
         };
         let is_kept = self.lost.contains_key(&address) || self.is_attached(address);
+        let is_egress_outside = retired && matches!(holder, Holder::Egress { .. });
+        let cool_down =
+            if is_egress_outside { self.returns_addresses().then_some(7 * 24 * 3_600_000) } else { cool_down };
         let cooling_until = cool_down
             .filter(|d| !is_kept && *d > 0 && !matches!(holder, Holder::Observed { .. }))
-            .filter(|_| !(retired && matches!(holder, Holder::Egress { .. })))
             .map(|d| self.time().saturating_add(d));
         if is_kept || cooling_until.is_some() {
             let strict = !is_kept && !retired && self.pools[&pool].wanted.strict;
@@ -89,10 +93,17 @@ impl Model {
             }
             self.emit(Event::Retired { pool, held: held as u64 });
         }
+        if let Some(retention) = retention {
+            self.cool_for(&retention);
+        }
     }
 
     /// R4.8, R19.11
     pub(super) fn drop_stray_cooling(&mut self) {
+        if self.returns_addresses() {
+            return;
+        }
+
         let pools = self.pools.values().flat_map(|row| &row.ranges);
         let ranges: Vec<Range> = pools.chain(self.retired.values().flat_map(|row| &row.ranges)).copied().collect();
         self.cooling.retain(|address, row| row.until.is_none() || ranges.iter().any(|range| range.contains(*address)));
@@ -177,7 +188,7 @@ impl Model {
     }
 
     /// For each waiting pool, its ranges in effect and the wanted ones: R3.23.
-    fn leaving(&self) -> Vec<(Vec<Range>, Vec<Range>)> {
+    pub(super) fn leaving(&self) -> Vec<(Vec<Range>, Vec<Range>)> {
         let waiting = self.pools.values().filter(|row| row.waiting.is_some());
         let wanted = |put| usable(self.mode(), put).expect("checked when it was put");
         waiting.map(|row| (row.ranges.clone(), wanted(&row.wanted))).collect()
@@ -283,7 +294,7 @@ impl Model {
     }
 }
 
-fn is_leaving(leaving: &[(Vec<Range>, Vec<Range>)], address: IpAddr) -> bool {
+pub fn is_leaving(leaving: &[(Vec<Range>, Vec<Range>)], address: IpAddr) -> bool {
     let lies = |ranges: &[Range]| ranges.iter().any(|range| range.contains(address));
     leaving.iter().any(|(in_force, wanted)| lies(in_force) && !lies(wanted))
 }

@@ -20,6 +20,7 @@ mod readiness;
 mod release;
 mod reservations;
 mod retention;
+mod returning;
 mod sessions;
 mod settings;
 mod slices;

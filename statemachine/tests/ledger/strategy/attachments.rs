@@ -33,7 +33,7 @@ fn pools() -> BoxedStrategy<Vec<Name>> {
 }
 
 /// An Attach for the Pod `s-N` of this generation.
-fn attach_of(n: u32, generation: u32) -> BoxedStrategy<Attach> {
+pub fn attach_of(n: u32, generation: u32) -> BoxedStrategy<Attach> {
     let node = if generation == 1 { mostly("node3", "node4") } else { mostly("node4", "node3") };
     let names = (node, mostly("eth0", "net1"), mostly("net", "other"), mostly("b1", "b2"));
     let asked = (option::weighted(0.1, address_of(V4)), option::weighted(0.04, address_of(V6)));
@@ -60,7 +60,7 @@ pub fn of_agent() -> BoxedStrategy<Action> {
 }
 
 /// A Node with an agent. It is silent, so that it can be fenced.
-fn node_with_agent(node: &str) -> [Action; 2] {
+pub fn node_with_agent(node: &str) -> [Action; 2] {
     let put = PutNode { uid: name("u1"), kubelet: Kubelet::Silent, ..put_node(node) };
     [Action::PutNode(put), put_agent(node, "m1", "b1")]
 }
@@ -88,7 +88,7 @@ fn scale(replicas: u32, pools: Vec<Name>) -> Action {
 }
 
 /// The Pod `s-N` starts and goes through some of what can happen to it. `s-0` and `s-1` are bound, and others are not.
-fn life(n: u32, generation: u32) -> BoxedStrategy<Vec<Action>> {
+pub fn life(n: u32, generation: u32) -> BoxedStrategy<Vec<Action>> {
     let start = move |generation: u32, sandbox: &Attach| -> Vec<Action> {
         let bound = (n < 2).then(|| bind(set("s"), n, generation, sandbox.pools.clone()));
         bound.into_iter().chain([Action::Attach(sandbox.clone())]).collect()
@@ -135,7 +135,7 @@ fn joins(n: u32, generation: u32) -> BoxedStrategy<Vec<Action>> {
 }
 
 /// The Pods of a VM start, migrate and stop in any order, while its IPAMClaim comes and goes.
-fn virtual_machine() -> BoxedStrategy<Vec<Action>> {
+pub fn virtual_machine() -> BoxedStrategy<Vec<Action>> {
     let id = set("ipamclaim:vm");
     let declare = (pools(), mostly("u1", "u2")).prop_map(|(pools, uid)| {
         Action::Reserve(Reserve { id: set("ipamclaim:vm"), uid, spec: ReserveSpec { pools, ..spec(1, &[]) } })

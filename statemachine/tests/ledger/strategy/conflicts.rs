@@ -9,8 +9,10 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 use super::stories::batched;
-use super::{Step, V4, V6, action, address_of, after, bind, external_address, generation, name, node, of_agent};
-use super::{grant_named, put_egress, put_node, put_pool, release_grant, reserve};
+use super::{
+    Step, V4, V6, action, address_of, after, bind, external_address, generation, grant_named, name, node, of_agent,
+    put_egress, put_node, put_pool, release_grant, reserve,
+};
 use crate::fixture::{attach, ip_pool, pool, raise_rules, set, spec};
 
 fn inside() -> BoxedStrategy<std::net::IpAddr> {
@@ -23,7 +25,7 @@ fn whole_subnet() -> Action {
     Action::PutPool(PutPool { uid: name("u1"), ..put })
 }
 
-fn extended() -> BoxedStrategy<Action> {
+pub fn extended() -> BoxedStrategy<Action> {
     let range = (inside(), 0..3_u128)
         .prop_map(|(first, more)| Range::new(first, address::offset(first, more).expect("low")).expect("ascending"));
     let put = prop_oneof![Just(whole_subnet()), put_pool(), put_node(), put_node()];

@@ -1,6 +1,6 @@
 //! IPAMClaims get their IPs, keep them, and show them.
 
-use holdfast_e2e::harness::{Fixture, Harness, Kind, pool, range};
+use holdfast_e2e::harness::{Fixture, Harness, Kind, Rows, pool, range};
 use holdfast_test_support::{command, run};
 use serde_json::{Value, json};
 
@@ -58,9 +58,11 @@ async fn a_claim_gets_and_keeps_its_ips_by_the_rules_of_the_pool() {
     expect_status(&harness, (&space, "moved"), &["10.9.8.15/24"], "SuccessfulAllocation").await;
     harness.api.create(Kind::IpamClaim, &claim(&space, "dual", "dual")).await;
     expect_status(&harness, (&space, "dual"), &["10.9.8.11/24", "fd09::10/64"], "SuccessfulAllocation").await;
-    for other in [&[][..], &["10.9.8.18/24"]] {
-        set_ips(&harness, &space, "moved", other).await;
-        expect_status(&harness, (&space, "moved"), &["10.9.8.15/24"], "SuccessfulAllocation").await;
+    for chosen in ["10.9.8.18/24", "10.9.8.15/24"] {
+        set_ips(&harness, &space, "moved", &[chosen]).await;
+        let is_held = |rows: &Rows| rows.grants.keys().any(|address| format!("{address}/24") == chosen);
+        harness.ledger("the chosen IP", is_held).await;
+        expect_status(&harness, (&space, "moved"), &[chosen], "SuccessfulAllocation").await;
     }
 
     // A claim of another Namespace asks for an IP that is held.
@@ -86,7 +88,7 @@ async fn a_claim_gets_and_keeps_its_ips_by_the_rules_of_the_pool() {
     harness.api.delete(Kind::Network, &space, "of-dual").await;
     harness.api.create(Kind::Network, &network(&space, "dual", &ours(&["four"]))).await;
     expect_status(&harness, (&space, "dual"), &["10.9.8.11/24", "fd09::10/64"], "IPAddressConflict").await;
-    set_ips(&harness, &space, "dual", &[]).await;
+    set_ips(&harness, &space, "dual", &["10.9.8.11/24"]).await;
     expect_status(&harness, (&space, "dual"), &["10.9.8.11/24"], "SuccessfulAllocation").await;
 
     harness.api.delete(Kind::Network, &space, "of-lan").await;

@@ -235,7 +235,11 @@ async fn a_resumed_watch_is_up_before_anything_changes() {
     harness.seen().await;
     harness.watches(true, Timestamp::UNIX_EPOCH).await;
     let lists = listed(&harness);
-    assert_eq!(lists, FOLLOWED.len() + 1, "and the Services");
+    assert_eq!(
+        lists,
+        FOLLOWED.len() + 3,
+        "and the Services: to adopt, to withhold before the first allocation, and to watch"
+    );
     let cut = Timestamp::now();
     connection.cut().await;
     harness.watches(false, cut).await;

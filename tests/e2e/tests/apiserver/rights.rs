@@ -63,7 +63,7 @@ async fn a_token_of_the_service_account_has_exactly_the_rights_of_its_role() {
         ("get", "", "secrets", None),
         ("get", "", "services", None),
         ("delete", "", "pods", None),
-        ("patch", "", "pods/status", None),
+        ("patch", "", "pods", None),
         ("patch", "", "nodes", None),
         ("update", "apps", "statefulsets", None),
         ("patch", "cilium.io", "ciliumegressgatewaypolicies", None),
@@ -154,6 +154,13 @@ async fn one_of_each(harness: &Harness, space: &str) {
     harness.api.create(Kind::Network, &network(space, "gone", &ours(&["gone"]))).await;
     harness.api.create(Kind::IpamClaim, &claim(space, "gone", "gone")).await;
     expect_status(harness, (space, "gone"), &["10.2.2.101/24"], "SuccessfulAllocation").await;
+
+    let running = json!({"status": {"phase": "Running", "podIP": "10.2.2.100", "podIPs": [{"ip": "10.2.2.100"}]}});
+    harness.api.patch_status(Kind::Pod, space, "gone-0", "kubelet", &running).await;
+    for (kind, name) in [(Kind::StatefulSet, "gone"), (Kind::Pod, "gone-0"), (Kind::IpamClaim, "gone")] {
+        let has_record = |it: &Value| it["metadata"]["annotations"]["holdfast.dev/recorded-ips"].is_string();
+        harness.api.until(kind, space, name, "a record of its IPs", |it| it.is_some_and(has_record)).await;
+    }
 }
 
 /// Gives the StatefulSet `gone` another UID, so that its Reservation gets another owner. A Reservation without a

@@ -1,0 +1,91 @@
+//! Reads the annotations by which the IPs of a Pod outside a StatefulSet outlive it.
+
+use holdfast_k8s_objects::problem::FieldProblem;
+use holdfast_k8s_objects::reasons::EventReason;
+use holdfast_k8s_objects::{Object, ObjectMeta};
+use holdfast_statemachine::Name;
+use holdfast_statemachine::command::Retention;
+use holdfast_statemachine::set_aside::{PodIdentity, RETURN_PERIOD};
+
+use super::annotations::{self, IDENTITY, IDENTITY_LABELS, WHEN_DELETED};
+use super::duration;
+use super::validation::Diagnostics;
+
+/// The longest identity, as for an object's name.
+const NAME_MAX: usize = 253;
+
+/// A Pod's identity. `None` if its IPs are released with it.
+pub fn parse_identity(pod: &Object) -> Result<Option<PodIdentity>, Vec<FieldProblem>> {
+    let mut diagnostics = Diagnostics::new(pod.reference());
+    let identity = check_identity(pod.metadata(), &mut diagnostics);
+    diagnostics.finish(None).map(|_| identity)
+}
+
+pub(super) fn check_identity(pod: &ObjectMeta, diagnostics: &mut Diagnostics) -> Option<PodIdentity> {
+    let all = &pod.annotations;
+    if !all.contains_key(WHEN_DELETED) {
+        for key in [IDENTITY, IDENTITY_LABELS].into_iter().filter(|key| all.contains_key(*key)) {
+            warn_of_ignored(key, &format!("without {WHEN_DELETED}"), diagnostics);
+        }
+        return None;
+    }
+
+    let fallback = Some(Retention::After(RETURN_PERIOD));
+    let retention = diagnostics.parse_or_fallback(
+        all,
+        WHEN_DELETED,
+        annotations::when_deleted,
+        fallback,
+        &duration::format(RETURN_PERIOD),
+    );
+    let Some(Retention::After(retention @ 1..)) = retention else { return None };
+
+    let name = match (all.get(IDENTITY), all.get(IDENTITY_LABELS)) {
+        (Some(name), keys) => {
+            if keys.is_some() {
+                warn_of_ignored(IDENTITY_LABELS, &format!("beside {IDENTITY}"), diagnostics);
+            }
+            if !annotations::is_object_name(name) {
+                diagnostics.reject_field(
+                    annotations::field_path("metadata", IDENTITY),
+                    name,
+                    annotations::NAME_ALLOWED,
+                );
+            }
+            name.clone()
+        }
+        (None, Some(keys)) => join_labels(pod, keys, diagnostics)?,
+        (None, None) => pod.name.clone(),
+    };
+    Some(PodIdentity::new(name, retention))
+}
+
+/// `None` if a label is missing. A partial identity could be another Pod's too.
+fn join_labels(pod: &ObjectMeta, keys: &str, diagnostics: &mut Diagnostics) -> Option<Name> {
+    let mut values: Vec<&str> = Vec::new();
+    for key in annotations::split_list(keys) {
+        let Some(value) = pod.labels.get(key).filter(|value| !value.is_empty()) else {
+            warn_of_ignored(
+                IDENTITY_LABELS,
+                &format!("without the label {key}, so the Pod's IPs are released with it"),
+                diagnostics,
+            );
+            return None;
+        };
+        values.push(value);
+    }
+
+    let name = values.join(".");
+    if name.is_empty() || name.len() > NAME_MAX {
+        let allowed = format!("label keys, comma-separated, whose values have at most {NAME_MAX} characters together");
+        diagnostics.reject_field(annotations::field_path("metadata", IDENTITY_LABELS), keys, allowed);
+    }
+    Some(name.into())
+}
+
+fn warn_of_ignored(key: &str, why: &str, diagnostics: &mut Diagnostics) {
+    diagnostics.warn(
+        EventReason::AnnotationIgnored,
+        format!("{} has no effect {why}", annotations::field_path("metadata", key)),
+    );
+}

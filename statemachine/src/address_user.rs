@@ -1,0 +1,103 @@
+//! Objects that name addresses without holding them in the ledger, such as Services (`spec/25-conflicts.md`).
+
+use std::fmt;
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::Name;
+
+/// The kind of an object that names addresses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum UserKind {
+    /// A Service, with its LoadBalancer and external IPs.
+    Service,
+    /// A CiliumEgressGatewayPolicy, with its `egressIP`.
+    CiliumPolicy,
+    /// An IPAMClaim, with its `status.ips`.
+    IpamClaim,
+    /// The Pod of a running VM.
+    VmPod,
+}
+
+impl UserKind {
+    /// In the order of their stored tags.
+    pub(crate) const ALL: [UserKind; 4] =
+        [UserKind::Service, UserKind::CiliumPolicy, UserKind::IpamClaim, UserKind::VmPod];
+
+    /// The Kubernetes kind.
+    pub fn name(self) -> &'static str {
+        match self {
+            UserKind::Service => "Service",
+            UserKind::CiliumPolicy => "CiliumEgressGatewayPolicy",
+            UserKind::IpamClaim => "IPAMClaim",
+            UserKind::VmPod => "Pod",
+        }
+    }
+}
+
+/// An object that names addresses: R25.16.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct AddressUser {
+    /// Its kind.
+    pub kind: UserKind,
+    /// Its Namespace. Empty if it is cluster-scoped.
+    pub namespace: Name,
+    /// Its name.
+    pub name: Name,
+}
+
+impl AddressUser {
+    /// The object of this kind and name.
+    pub fn new(kind: UserKind, namespace: Name, name: Name) -> AddressUser {
+        AddressUser { kind, namespace, name }
+    }
+
+    /// `NAMESPACE/NAME`, or the name of a cluster-scoped object.
+    pub fn qualified_name(&self) -> String {
+        if self.namespace.is_empty() { self.name.to_string() } else { format!("{}/{}", self.namespace, self.name) }
+    }
+}
+
+impl fmt::Display for AddressUser {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.kind.name(), self.qualified_name())
+    }
+}
+
+/// See [`Action::Withhold`](crate::Action::Withhold).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Withhold {
+    /// The object.
+    pub user: AddressUser,
+    /// All addresses that it names, at most [`Withhold::ADDRESSES_MAX`]. None if it is gone.
+    pub addresses: Vec<IpAddr>,
+}
+
+impl Withhold {
+    /// The maximum number of addresses of one object.
+    pub const ADDRESSES_MAX: usize = 256;
+
+    /// Replaces the addresses that an object names.
+    pub fn new(user: AddressUser, addresses: Vec<IpAddr>) -> Withhold {
+        Withhold { user, addresses }
+    }
+}
+
+/// The addresses that an object names: R25.16.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct NamedAddresses {
+    /// The addresses as declared. There is at least one.
+    pub addresses: Vec<IpAddr>,
+}
+
+impl NamedAddresses {
+    /// The row of these addresses.
+    pub fn new(addresses: Vec<IpAddr>) -> NamedAddresses {
+        NamedAddresses { addresses }
+    }
+}
