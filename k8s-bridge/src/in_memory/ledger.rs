@@ -7,7 +7,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use holdfast_statemachine::attachment::{Attach, AttachmentId, PutAgent};
 use holdfast_statemachine::command::{Kubelet, Labels, PutNode};
 use holdfast_statemachine::row::{AdoptionRow, Holder, PodRef};
-use holdfast_statemachine::{Action, Change, Command, Entry, Ledger as Rows, Rejection, Revision, Row, Source};
+use holdfast_statemachine::store::{owner_text, restored_rows};
+use holdfast_statemachine::{
+    Action, Change, Command, Entry, Event, Ledger as Rows, PoolId, Rejection, Revision, Row, Source,
+};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
@@ -44,6 +47,17 @@ impl InMemory {
             row => (key, row),
         }));
         *rows = restored.expect("the rows are sound");
+    }
+
+    /// Another replica, restored from a snapshot of this one.
+    pub fn restore_copy(&self) -> InMemory {
+        let copy = InMemory::new();
+        let revision = self.read(|rows| rows.tables().clock().revision) + 1_000;
+        let rows = self.read(|rows| restored_rows(rows.tables(), revision));
+
+        *copy.0.rows.write() = Rows::from_rows(rows).expect("the rows are sound");
+        copy.0.revision.send_replace(revision);
+        copy
     }
 
     /// Makes the replica lead in this term, or follow.
@@ -138,6 +152,17 @@ impl Ledger for InMemory {
 
     fn held_before(&self, _: IpAddr) -> Option<Holder> {
         None
+    }
+
+    fn recent_releases(&self, owner: &Holder) -> Vec<(IpAddr, PoolId, Holder)> {
+        let changes = self.0.changes.lock();
+        let released = changes.iter().rev().filter_map(|change| match &change.event {
+            Event::Released { address, pool, holder, .. } if owner_text(holder) == owner_text(owner) => {
+                Some((*address, pool.clone(), holder.clone()))
+            }
+            _ => None,
+        });
+        released.collect()
     }
 
     fn changes(&self, after: Revision, limit: usize) -> Result<Vec<Change>, Gap> {

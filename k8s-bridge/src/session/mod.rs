@@ -36,6 +36,8 @@ mod term_client;
 mod waiting_pools;
 
 #[cfg(test)]
+mod returning_owners;
+#[cfg(test)]
 mod tests;
 
 pub use holdfast_statemachine::adopt::Mode;

@@ -1,4 +1,5 @@
-//! Calls a store without a socket, records the requests, and injects faults. Its watches yield no events.
+//! Calls a store without a socket, records the requests, and injects faults. Its watches yield no events,
+//! except with [`Api::watching_client`].
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -91,6 +92,21 @@ impl Api {
         Client::new(service, "default")
     }
 
+    /// Like [`Api::client`], but its watches yield events.
+    pub fn watching_client(&self) -> Client {
+        let api = self.clone();
+        let service = tower::service_fn(move |request: Request<Body>| {
+            let api = api.clone();
+            async move {
+                if request.uri().query().is_some_and(|query| query.contains("watch=true")) {
+                    return Ok(api.0.store.answer(request.method(), request.uri(), Value::Null, |_| {}));
+                }
+                api.answer(request).await.map(|response| response.map(axum::body::Body::new))
+            }
+        });
+        Client::new(service, "default")
+    }
+
     /// Sets the response for a path that is no collection or object, such as one of API discovery.
     pub fn put_document(&self, path: &str, document: Value) {
         self.0.store.put_document(path, document);
@@ -125,6 +141,16 @@ impl Api {
     /// Deletes an object without a request.
     pub fn remove(&self, path: &str) {
         self.with(path, |collection, key| collection.objects.remove(&key));
+    }
+
+    /// Deletes an object as another client would.
+    pub fn delete(&self, path: &str) {
+        self.with(path, |collection, key| {
+            if let Some(mut object) = collection.objects.remove(&key) {
+                object["metadata"]["resourceVersion"] = (collection.version() + 1).to_string().into();
+                collection.send_event("DELETED", &object.to_string());
+            }
+        });
     }
 
     /// Makes the next write of an object fail.
