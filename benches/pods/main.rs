@@ -2,8 +2,8 @@
 //!
 //! `cargo xtask bench pods --pods 60 --runs 3`
 //!
-//! It also times single calls, with and without an IPAMClaim, and the attachments of simulated Nodes. It needs what the tests in a real cluster
-//! need, and the whole cluster shares the machine.
+//! It also times single calls, those with an IPAMClaim or an IP that is set aside, and the attachments of simulated
+//! Nodes. It needs what the tests in a real cluster need, and the whole cluster shares the machine.
 //!
 //! Each IPAM plugin runs under the bridge plugin. Holdfast's times include the reservation and `holdfast-announce`.
 //! While many sandboxes start, every process waits for a CPU, so `/bin/true` is timed before each call as a baseline.
@@ -61,6 +61,7 @@ async fn measure(options: Options, directory: PathBuf) {
     cluster.on(1, "cd /opt/cni/bin; mkdir real; mv whereabouts real; ln timed whereabouts").expect(0);
     time_calls(cluster).await;
     time_claims(cluster).await;
+    time_returning_pods(cluster).await;
     if options.runs > 0 {
         compare(cluster, &options).await;
     }
@@ -163,6 +164,57 @@ async fn time_claims(cluster: &Cluster) {
     );
     cluster.on(1, "rm /run/times.*").expect(0);
     cluster.kube("delete pods,ipamclaims --all");
+}
+
+/// The first ADD of a Pod that gets its predecessor's IP back, and of a plain Pod, in turn. It uses the pool `vms`.
+async fn time_returning_pods(cluster: &Cluster) {
+    const CALLS: usize = 30;
+    const ROUNDS: usize = 5;
+    let config = json!({"cniVersion": "1.1.0", "name": "vms", "ipam": {"type": "holdfast-ipam", "pools": ["vms"]}});
+    let start = async |kind: &str, round: usize| {
+        let name = format!("{kind}-{round}");
+        let mut object = pod(&name, "lan", "node1");
+        if kind == "returning" {
+            object["metadata"]["annotations"]["holdfast.dev/when-deleted"] = "1h".into();
+        }
+
+        cluster.apply(&[object]);
+        cluster.running(&name).await;
+        format!("{kind}:{}", cluster.kube(&format!("get pod/{name} --output=jsonpath={{.metadata.uid}}")))
+    };
+    // Returns the results of the returning Pod.
+    let call = |command: &str, round: usize, pods: &str, times: &str| {
+        let calls = format!(
+            "echo holdfast-ipam > /run/timed
+            export CNI_COMMAND={command} CNI_PATH=/ CNI_NETNS=$(ls -t /run/netns/* | head -n 1)
+            for id in {{1..{CALLS}}}; do for pod in {pods}; do
+                export CNI_ARGS=\"K8S_POD_NAMESPACE=default;K8S_POD_NAME=${{pod%:*}}-{round};K8S_POD_UID=${{pod#*:}}\"
+                CNI_IFNAME=net$id CNI_CONTAINERID=${{pod#*:}} /opt/cni/bin/timed <<< '{config}' >> /run/results.${{pod%:*}}
+                tail -n 1 /run/times.{command} >> /run/{times}.${{pod%:*}}
+            done; done
+            cat /run/results.returning; rm /run/results.*"
+        );
+        cluster.on(1, &calls).expect(0).out
+    };
+
+    for round in 0..ROUNDS {
+        let predecessor = start("returning", round).await;
+        let had = call("ADD", round, &predecessor, "untimed");
+        call("DEL", round, &predecessor, "untimed");
+        cluster.kube(&format!("delete pod/returning-{round}"));
+
+        let pods = [start("ordinary", round).await, start("returning", round).await].join(" ");
+        assert_eq!(call("ADD", round, &pods, "first"), had, "the successor gets the same IPs");
+    }
+
+    let [ordinary, returning] =
+        ["ordinary", "returning"].map(|kind| percentile(&mut read_times(cluster, &format!("/run/first.{kind}")), 50));
+    let ratio = returning.div_duration_f64(ordinary);
+    println!(
+        "first ADD that gets its IP back: p50 {returning:.1?}, {ratio:.2} × the {ordinary:.1?} of an ordinary one"
+    );
+    cluster.on(1, "rm /run/times.*").expect(0);
+    cluster.kube("delete pods --all");
 }
 
 async fn compare(cluster: &Cluster, options: &Options) {
