@@ -52,7 +52,7 @@ conditions:
     status: "False"
     reason: IPAddressConflict
     meaning: An IP in `status.ips` is taken, excluded or outside the pools.
-    remedy: Free it, or [ask for other IPs](../virtual-machines.md#existing-claims).
+    remedy: Free it, or [ask for other IPs](../virtual-machines.md#choose-or-change-an-ip).
   - condition: IPsAllocated
     object: IPAMClaim
     status: "False"
