@@ -31,11 +31,11 @@ use crate::watch::{Objects, Queue, WorkQueues};
 /// The rate limit of each queue in requests per second, and also the burst.
 const RATE: u64 = 50;
 
-/// The interval between passes over a record that has an address which is set aside.
+/// The resync interval of a record with an address that is set aside.
 const RECHECK_INTERVAL: Duration = Duration::from_mins(10);
 
-/// How long an object is remembered after its last pass, so that one which is gone is forgotten.
-const MEMORY: Duration = Duration::from_mins(30);
+/// How often the state of deleted objects is pruned.
+const PRUNING_INTERVAL: Duration = Duration::from_mins(30);
 
 /// Keeps the records up to date, during one leader session.
 pub struct RecordWriter {
@@ -45,7 +45,7 @@ pub struct RecordWriter {
     feedback: Arc<Feedback>,
 }
 
-/// What earlier passes over an object did.
+/// The state of an object between reconciles.
 #[derive(Default)]
 struct Progress {
     uid: Name,
@@ -132,7 +132,7 @@ impl RecordWriter {
     async fn run_queue(&self, queue: &Queue) {
         let rate_limit = RateLimit::new(RATE, RATE);
         let mut progress: BTreeMap<Key, Progress> = BTreeMap::new();
-        let mut next_pruning = Instant::now() + MEMORY;
+        let mut next_pruning = Instant::now() + PRUNING_INTERVAL;
 
         loop {
             for key in queue.take_due().await {
@@ -161,12 +161,12 @@ impl RecordWriter {
 
             if Instant::now() >= next_pruning {
                 progress.retain(|key, it| self.objects.cache.uid(key).as_ref() == Some(&it.uid));
-                next_pruning = Instant::now() + MEMORY;
+                next_pruning = Instant::now() + PRUNING_INTERVAL;
             }
         }
     }
 
-    /// Returns the delay after which the object needs another pass, if it does.
+    /// Returns the delay after which the object needs another reconcile, if it does.
     async fn reconcile_record(
         &self,
         key: &Key,

@@ -90,7 +90,7 @@ impl Reconciler {
         preferences
     }
 
-    /// What decides which IPs a pool imports: its ranges, and the cluster version.
+    /// A text that changes with a pool's ranges or the cluster version, which decide the IPs that it imports.
     fn describe_import_state(&self, pool: &Live) -> Name {
         let version = self.ledger.read(|ledger| ledger.tables().clock().rules);
         format!("{} {:?} {version}", pool.uid, pool.generation).into()

@@ -21,7 +21,7 @@ use holdfast_statemachine::{Action, Family, Ledger, Name, Withheld};
 
 use super::reconciler::Reconciler;
 
-/// What the Pods of a claim say about its IPs, oldest Pod first.
+/// The IPs that the Pods of a claim use or request, oldest Pod first.
 #[derive(Default)]
 struct ClaimUsers {
     /// The IPs that they run with, each with its Pod's UID.

@@ -1,6 +1,6 @@
-//! What users write into records and claims.
+//! Records, claims and annotations that users edit.
 
-use holdfast_k8s_translate::annotations::{FIXED, NAMESPACES, QUOTA};
+use holdfast_k8s_translate::annotations::{FIXED, NAMESPACES, QUOTA, WHEN_DELETED};
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
@@ -87,4 +87,26 @@ async fn a_claim_follows_its_status_and_its_pod_until_the_vm_runs() {
     cluster.run_for(5).await;
     assert_eq!(write_ips(&mut cluster, json!(["10.2.0.42/24"])).await, json!(["10.2.0.41/24"]));
     assert_eq!(list_held(&cluster), ["10.2.0.41"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_running_pod_that_is_annotated_keeps_its_ip_and_its_successor_waits() {
+    let mut cluster = start_cluster().await;
+    let owner = Owner { kind: OwnerKind::RenamedPod, namespace: "db", name: "ldap".to_owned(), replicas: 1 };
+    let mut first = owner.manifest(0);
+    first["metadata"]["annotations"].as_object_mut().unwrap().remove(WHEN_DELETED);
+    cluster.create(manifests::node());
+    cluster.create(first.clone());
+    cluster.run_for(5).await;
+
+    cluster.edit(&first, |pod| pod["metadata"]["annotations"][WHEN_DELETED] = "1h".into());
+    cluster.run_for(2).await;
+    cluster.create(owner.manifest(1));
+    cluster.run_for(5).await;
+    assert_eq!(list_held(&cluster), ["10.2.0.10"], "the successor waits");
+
+    cluster.delete(&cluster.list("Pod")[0]).await;
+    cluster.create(manifest(OwnerKind::Vm, "newcomer", 1));
+    cluster.run_for(5).await;
+    assert_eq!(cluster.read_ips()[&("ldap".to_owned(), 0)].to_string(), "10.2.0.10");
 }

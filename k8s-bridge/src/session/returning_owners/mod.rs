@@ -291,7 +291,8 @@ impl History {
                     }
                 };
                 if !is_right {
-                    let (old, now) = (had.get(&slot), has.get(&slot));
+                    let old = had.get(&slot);
+                    let now = has.get(&slot);
                     return Err(format!("{slot:?} of {owner:?} had {old:?} and has {now:?}, with {warnings:?}"));
                 }
             }

@@ -12,7 +12,7 @@ use holdfast_statemachine::{Action, Ledger, Name, rules};
 /// The interface of the Pod network, whose IP a guest does not see under KubeVirt's masquerade binding.
 const POD_INTERFACE: &str = "eth0";
 
-/// What a Pod says about one of its interfaces and its VM. It may have neither a claim nor a VM.
+/// An interface, with the claim and the VM of its Pod. It may have neither.
 #[derive(Default)]
 pub struct VmInterface {
     pub claim: Option<Name>,

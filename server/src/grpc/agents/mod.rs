@@ -60,7 +60,7 @@ impl AgentCall {
     }
 }
 
-/// What the Pod object adds to an Attach.
+/// The inputs of an Attach that come from the Pod object.
 #[derive(Default)]
 struct PodFacts {
     /// The reservations in which the bridge must bind the Pod first.
