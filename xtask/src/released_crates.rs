@@ -90,9 +90,16 @@ fn collect_errors(release: &Shell) -> Result<Vec<Diagnostic>> {
     let mut errors = Vec::new();
     for line in String::from_utf8(output.stdout)?.lines() {
         let Line { manifest_path, message } = serde_json::from_str(line)?;
-        let Some(error) = message.filter(|message| message.level.starts_with("error")) else { continue };
+        let Some(mut error) = message.filter(|message| message.level.starts_with("error")) else { continue };
         let is_released = Path::new(&manifest_path).starts_with(release.current_dir());
         ensure!(is_released, "{manifest_path} does not compile:\n{}", error.rendered);
+
+        for span in error.spans.iter_mut().filter(|span| span.is_primary) {
+            let file = release.read_file(&span.file_name).unwrap_or_default();
+            for line in &mut span.text {
+                line.text = resolve_trait_alias(&file, &line.text);
+            }
+        }
         errors.push(error);
     }
 
@@ -100,6 +107,13 @@ fn collect_errors(release: &Shell) -> Result<Vec<Diagnostic>> {
     let is_explained = log.lines().filter(|line| line.starts_with("error")).all(|line| line.contains("previous error"));
     ensure!(output.status.success() || (is_explained && !errors.is_empty()), "cargo check failed:\n{log}");
     Ok(errors)
+}
+
+/// Replaces the trait in `impl Alias for Type` with the path that the file imports under that alias.
+fn resolve_trait_alias(file: &str, line: &str) -> String {
+    let aliases = file.lines().filter_map(|import| import.strip_prefix("use ")?.strip_suffix(';')?.split_once(" as "));
+    aliases
+        .fold(line.to_owned(), |line, (path, alias)| line.replace(&format!(" {alias} for "), &format!(" {path} for ")))
 }
 
 /// A line of cargo's JSON output.
@@ -126,6 +140,7 @@ struct Code {
 
 #[derive(Deserialize)]
 struct Span {
+    file_name: String,
     is_primary: bool,
     text: Vec<SourceLine>,
 }

@@ -111,3 +111,10 @@ fn only_formats_of_the_next_release_are_listed() {
     let error = parse_extended_types(&changelog(&list("holdfast_node::Options"))).unwrap_err();
     assert!(error.to_string().contains("`holdfast_node::Options` is no wire or stored format"), "{error}");
 }
+
+#[test]
+fn a_trait_is_recognised_under_an_alias() {
+    let file = "use holdfast_api::v1::ledger_server::Ledger as Service;\nuse std::fmt::Write as _;\n";
+    let resolved = super::resolve_trait_alias(file, "impl<R> Service for LedgerService<R> {");
+    assert_eq!(resolved, "impl<R> holdfast_api::v1::ledger_server::Ledger for LedgerService<R> {");
+}
