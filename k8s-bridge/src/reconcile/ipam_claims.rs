@@ -10,8 +10,9 @@ use std::net::IpAddr;
 
 use holdfast_k8s_client::Live;
 use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::launcher::Launcher;
 use holdfast_k8s_objects::reasons::EventReason;
-use holdfast_k8s_objects::{IpamClaim, Object};
+use holdfast_k8s_objects::{IpamClaim, Kind, Object, ObjectMeta};
 use holdfast_k8s_translate::{self as translate, annotations};
 use holdfast_statemachine::address_user::{AddressUser, UserKind};
 use holdfast_statemachine::command::{Reserve, ReserveSpec};
@@ -68,7 +69,11 @@ impl ClaimPlan<'_> {
 
         let requested =
             self.users.requested.iter().copied().find(|address| of_family(address) && self.is_in_pools(*address));
-        let Some(held) = held else { return requested.or(listed).or_else(|| self.inherit_address(family)) };
+        let Some(held) = held else {
+            let address = requested.or(listed).or_else(|| self.find_inherited_address(family))?;
+            self.take_from_pod(address);
+            return Some(address);
+        };
         let is_stuck = self.is_deleting && self.ledger.withheld(held) == Some(Withheld::Excluded);
 
         match requested.or(written) {
@@ -87,12 +92,9 @@ impl ClaimPlan<'_> {
         }
     }
 
-    fn inherit_address(&mut self, family: Family) -> Option<IpAddr> {
+    fn find_inherited_address(&self, family: Family) -> Option<IpAddr> {
         let mut addresses = self.users.inherited.iter().map(|(address, _)| *address);
-        let address = addresses.find(|address| Family::of(*address) == family && self.may_be_in_pools(*address))?;
-
-        self.take_from_pod(address);
-        Some(address)
+        addresses.find(|address| Family::of(*address) == family && self.may_be_in_pools(*address))
     }
 
     fn grant(&self, address: IpAddr) -> Option<GrantRow> {
@@ -205,6 +207,17 @@ impl Reconciler {
 
         let reported = pod.reported_addresses().into_iter().filter(|it| it.interface.as_ref() == Some(interface));
         reported.map(|it| (it.address, live.uid.clone())).collect()
+    }
+
+    /// Queues the claims of a VM whose Pod has just been imported. They may be waiting for its IPs.
+    pub(super) fn queue_claims_of_vm(&self, pod: &ObjectMeta) {
+        if Launcher::from_pod(pod).is_some() {
+            let mut claims = self.objects.cache.keys(Kind::IpamClaim);
+            claims.retain(|claim| {
+                claim.namespace == pod.namespace() && translate::is_launcher_of_claim(pod, &claim.name)
+            });
+            self.queues.reconcile.add_all(claims);
+        }
     }
 
     /// Notes that the ledger reflects this version of a claim, so that its status can be written.

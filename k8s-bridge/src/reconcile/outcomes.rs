@@ -33,7 +33,12 @@ impl Reconciler {
             self.refuse_malformed(&desired.key, live, &desired.invalid_annotations);
         }
         match &live.object {
-            Ok(Object::Pod(pod)) => self.warn_if_address_unused(&desired.key, live, pod),
+            Ok(Object::Pod(pod)) => {
+                self.warn_if_address_unused(&desired.key, live, pod);
+                if matches!(desired.action, Action::Adopt(_)) {
+                    self.queue_claims_of_vm(&pod.metadata);
+                }
+            }
             Ok(Object::IpPool(_)) => self.queue_pods_for_import(&desired.key, live),
             Ok(Object::IpamClaim(claim)) => self.record_reconciled_claim(&desired.key, live, claim),
             _ => {}

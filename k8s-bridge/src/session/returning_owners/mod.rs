@@ -370,3 +370,9 @@ async fn owners_keep_their_ips_through_an_import() {
 async fn owners_keep_their_ips_through_a_recreation() {
     check_operation(Operation::Recreate).await;
 }
+
+/// In this history, a claim and its network are there before the pool that imports its VM.
+#[tokio::test(start_paused = true)]
+async fn a_claim_that_waits_for_its_pool_takes_over_the_imported_ip() {
+    assert_eq!(run_history(104, &[Operation::Import]).await, Ok(()));
+}
