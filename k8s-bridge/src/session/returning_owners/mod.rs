@@ -47,6 +47,8 @@ struct Transition {
 struct History {
     rng: StdRng,
     owners: Vec<Owner>,
+    /// The number of owners so far, including those that were given up.
+    created: usize,
     /// The number of operations so far.
     generation: u32,
     log: Vec<String>,
@@ -56,7 +58,8 @@ impl History {
     /// Returns their manifests.
     fn add_owners(&mut self, count: usize) -> Vec<Value> {
         let first = self.owners.len();
-        for number in first..first + count {
+        self.created += count;
+        for number in self.created - count..self.created {
             // Names decide the order of a batch.
             let letter = self.rng.random_range('a'..='z');
             self.owners.push(Owner::generate(&mut self.rng, format!("{letter}{number}")));
@@ -317,7 +320,8 @@ fn list_owned_objects(cluster: &Cluster) -> Vec<Value> {
 
 /// Runs operations on a generated cluster. Returns what went wrong, after the steps that led to it.
 async fn run_history(seed: u64, operations: &[Operation]) -> Result<(), String> {
-    let mut history = History { rng: StdRng::seed_from_u64(seed), owners: Vec::new(), generation: 0, log: Vec::new() };
+    let mut history =
+        History { rng: StdRng::seed_from_u64(seed), owners: Vec::new(), created: 0, generation: 0, log: Vec::new() };
     let mut cluster = history.create_cluster().await;
     history.check_owners(&cluster, &BTreeMap::new(), &BTreeSet::new()).expect("all owners of a new cluster get IPs");
 
