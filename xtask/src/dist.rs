@@ -43,7 +43,6 @@ impl Dist {
             !name.is_empty() && !name.contains([':', '@']) && !repository.contains(char::is_whitespace),
             "--repository: {repository:?} is invalid: expected an image name without a tag or a digest"
         );
-        let platform = format!("holdfast-{VERSION}-linux-{}", architecture()?);
         prerequisites::check(&[READELF])?;
         tools::install(sh, &[Tool::Packaging])?;
         let (tools, work) = (tools::cache_dir()?.join("packaging"), build::target_dir().join("artifacts.new"));
@@ -54,6 +53,8 @@ impl Dist {
         // The chart takes a second, so package it first and fail before the long build.
         package_chart(sh, &tools.join("helm"), &repository, &work, &out)?;
         let built = binaries.map_or_else(|| build_static(sh), |it| Ok(std::path::absolute(it)?))?;
+        // `deploy/image` refuses plugins of another architecture.
+        let platform = format!("holdfast-{VERSION}-linux-{}", read_architecture(sh, &built.join("holdfast"))?);
         let staged = sh.create_dir(work.join(&platform))?;
         for name in BINARIES {
             require_static(sh, &built.join(name))?;
@@ -80,12 +81,13 @@ impl Dist {
     }
 }
 
-/// This machine's architecture, as OCI images name it.
-fn architecture() -> Result<&'static str> {
-    match std::env::consts::ARCH {
-        "x86_64" => Ok("amd64"),
-        "aarch64" => Ok("arm64"),
-        other => bail!("unsupported architecture {other}: releases are built for x86_64 and aarch64"),
+/// A binary's architecture, as OCI images name it.
+fn read_architecture(sh: &Shell, binary: &Path) -> Result<&'static str> {
+    let header = cmd!(sh, "readelf --file-header {binary}").env("LC_ALL", "C").read()?;
+    match header.lines().find_map(|line| line.trim().strip_prefix("Machine:")).map(str::trim) {
+        Some("Advanced Micro Devices X86-64") => Ok("amd64"),
+        Some("AArch64") => Ok("arm64"),
+        _ => bail!("{} is not a binary for amd64 or arm64", binary.display()),
     }
 }
 
