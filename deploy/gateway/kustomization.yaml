@@ -14,6 +14,7 @@ patches:
       name: holdfast-agent
     patch: |-
       - {op: replace, path: /spec/template/spec/containers/0/args, value: [agent]}
+      - {op: replace, path: /spec/template/spec/containers/0/securityContext/capabilities/add, value: [NET_ADMIN, NET_RAW]}
       - {op: test, path: /spec/template/spec/containers/0/env/6/name, value: HOLDFAST_NETWORKS}
       - {op: remove, path: /spec/template/spec/containers/0/env/6}
       - {op: replace, path: /spec/template/spec/volumes/1, value: {name: networks, emptyDir: {}}}

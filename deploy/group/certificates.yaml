@@ -110,5 +110,7 @@ spec:
   jobTemplate:
     spec:
       backoffLimit: 10
+      # A Job that never ends, such as one whose Pod stays Pending, would block all later renewals.
+      activeDeadlineSeconds: 3600
       # kustomization.yaml copies the Job's Pod template here.
       template: {}

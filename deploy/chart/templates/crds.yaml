@@ -14,7 +14,9 @@ An object is part of the release only if it does not exist yet, or if this relea
     {{- $isOurs = and $isOurs (eq $value (dig "metadata" "labels" $name "" $live)) }}
   {{- end }}
   {{- if or (not $live) $isOurs }}
-    {{- $_ := set $object.metadata "annotations" (merge (dict "helm.sh/resource-policy" "keep") (default (dict) $object.metadata.annotations)) }}
+    {{- /* Argo CD ignores Helm's annotation when it prunes. */ -}}
+    {{- $keep := dict "helm.sh/resource-policy" "keep" "argocd.argoproj.io/sync-options" "Prune=false" }}
+    {{- $_ := set $object.metadata "annotations" (merge $keep (default (dict) $object.metadata.annotations)) }}
     {{- if eq $object.kind "CustomResourceDefinition" }}{{ $names = append $names $object.metadata.name }}{{ end }}
 ---
 {{ toYaml $object }}

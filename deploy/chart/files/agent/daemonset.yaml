@@ -45,7 +45,6 @@ spec:
         kubernetes.io/os: linux
       tolerations:
         - operator: Exists
-      # Root owns the host directories, so the agent needs no capability to write to them.
       securityContext:
         runAsUser: 0
         runAsGroup: 0
@@ -110,6 +109,8 @@ spec:
             readOnlyRootFilesystem: true
             capabilities:
               drop: [ALL]
+              # Another user may own the CNI directories, as with Kubespray.
+              add: [DAC_OVERRIDE]
           resources:
             requests:
               # Pod starts and lease renewals depend on the agent, so it needs CPU time even on a busy Node.
