@@ -2,13 +2,15 @@
 mode: standalone
 # Controller replicas: 1, 3 or 5. Changing this later does not change Raft membership: see docs/operations/members.md.
 replicas: 3
-image: holdfast:0.4.0
+# Upgrade even if that ends the Raft quorum. See docs/install.md#change-values.
+allowQuorumLoss: false
+image: docker.io/library/holdfast:0.4.0
 crds:
   # Install and upgrade Holdfast's CRDs. The chart never changes Antrea's, and never deletes a CRD.
   install: true
 # `storage: 4Gi` is short for `storage: {size: 4Gi}`.
 storage:
-  # Size of each replica's volume
+  # Size of each replica's volume. An upgrade keeps the installed size.
   size: 4Gi
   # Use a PersistentVolume on each replica's Node, with no StorageClass. See docs/install.md#storage.
   local:
@@ -43,8 +45,7 @@ prometheusLabels: {}
 # Each alert gets the annotation `runbook_url: URL#alertname`. If empty, alerts have no link.
 runbookUrl: ""
 # Run the replicas and certificate Jobs in the host network, so that they need no Pod network, DNS or Ready Node.
-# Set this if Holdfast is the IPAM of the default Pod network. Secondary networks do not need it.
-# Implied when storage.local.enabled, agent.enabled and agent.ipam are all true.
+# Implied by agents with IPAM, unless they install no network (agent.manageNetworks alone) and the storage is not local.
 hostNetwork: false
 agent:
   # Run the agent DaemonSet. Requires mode=standalone.
@@ -60,6 +61,7 @@ agent:
   # Options of `holdfast agent` as environment variables, such as HOLDFAST_UNKNOWN_PODS: drop
   options: {}
   # CNI network configurations (*.conflist) by file name, as strings or objects, for the ConfigMap holdfast-networks.
+  # Only agents with `ipam: true` install them.
   # If empty, the agents wait until you create that ConfigMap, unless manageNetworks is set.
   networks: {}
   # Create that ConfigMap even if it is empty. The agents then install only the plugins, as for Multus networks.

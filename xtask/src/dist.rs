@@ -12,7 +12,8 @@ use crate::tools::{self, Tool};
 use crate::version::VERSION;
 
 const BINARIES: [&str; 3] = ["holdfast", "holdfast-ipam", "holdfast-announce"];
-const REPOSITORY: &str = "holdfast";
+/// The full name, because CRI-O may refuse a short one.
+const REPOSITORY: &str = "docker.io/library/holdfast";
 
 #[derive(Args)]
 pub struct Dist {
@@ -112,10 +113,12 @@ fn require_static(sh: &Shell, binary: &Path) -> Result<()> {
 fn package_chart(sh: &Shell, helm: &Path, repository: &str, work: &Path, out: &Path) -> Result<()> {
     let chart = work.join("chart");
     cmd!(sh, "cp --recursive deploy/chart {chart}").run()?;
-    let (values, line) = (sh.read_file(chart.join("values.yaml"))?, format!("\nimage: holdfast:{VERSION}\n"));
+
+    let values = sh.read_file(chart.join("values.yaml"))?;
+    let line = format!("\nimage: {REPOSITORY}:{VERSION}\n");
     ensure!(
         values.contains(&line),
-        "deploy/chart/values.yaml: image is not holdfast:{VERSION}, as Cargo.toml requires"
+        "deploy/chart/values.yaml: image is not {REPOSITORY}:{VERSION}, as Cargo.toml requires"
     );
     sh.write_file(chart.join("values.yaml"), values.replace(&line, &format!("\nimage: {repository}:{VERSION}\n")))?;
     Ok(cmd!(sh, "{helm} package {chart} --version {VERSION} --app-version {VERSION} --destination {out}").run()?)

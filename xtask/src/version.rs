@@ -21,7 +21,7 @@ pub fn check(sh: &Shell) -> Result<()> {
     ensure!(is_new, "Cargo.toml: version {VERSION} is already released, as CHANGELOG.md says: raise it");
     let newest = headings.first().and_then(|heading| heading.split(' ').next());
     ensure!(newest == Some(VERSION), "CHANGELOG.md must begin with the heading `## {VERSION} (unreleased)`");
-    let pattern = "image: holdfast:|^(version|appVersion):";
+    let pattern = "image: (.*/)?holdfast:|^(version|appVersion):";
     for line in cmd!(sh, "git grep --line-number --extended-regexp {pattern} -- deploy").read()?.lines() {
         ensure!(line.rsplit([' ', ':']).next() == Some(VERSION), "{line}: Cargo.toml has version {VERSION}");
     }

@@ -14,12 +14,36 @@ A test checks that Helm and kustomize render the same objects.
 {{- /* `storage` may be a plain size. With --reuse-values, values added since the installed release are missing. */ -}}
 {{- $storage := ternary (dict "size" $values.storage) $values.storage (kindIs "string" $values.storage) }}
 {{- $size := dig "size" "4Gi" $storage }}
+{{- $localPath := dig "local" "path" "/var/lib/holdfast" $storage }}
 {{- $isLocal := dig "local" "enabled" false $storage }}
 {{- if and $isLocal $values.storageClass }}
   {{- fail (printf "storageClass is %s: it must be empty with storage.local.enabled" $values.storageClass) }}
 {{- end }}
-{{- /* The Pod network and cluster DNS may depend on the replicas for their IPs. */ -}}
-{{- $hostNetwork := or $values.hostNetwork (and $isLocal $values.agent.enabled $values.agent.ipam) }}
+{{- $live := lookup "apps/v1" "StatefulSet" $namespace "holdfast" }}
+
+{{- /*
+The Pod network and cluster DNS may depend on the replicas for their IPs, if the agents install any network.
+The user's own ConfigMap can get one at any time, so only manageNetworks without networks rules that out.
+*/ -}}
+{{- $hasIpam := and $values.agent.enabled $values.agent.ipam }}
+{{- $hasNetworks := and $hasIpam (or $values.agent.networks (not $values.agent.manageNetworks)) }}
+{{- $hadHostNetwork := dig "spec" "template" "spec" "hostNetwork" false $live }}
+{{- $hostNetwork := or $values.hostNetwork $hasNetworks (and $hasIpam $isLocal) }}
+{{- if and $values.agent.networks (not $hasIpam) }}
+  {{- /* Networks that were installed earlier may still be on the Nodes. */ -}}
+  {{- $hostNetwork = or $hostNetwork $hadHostNetwork }}
+  {{- include "holdfast.warn" (list . "no agent installs agent.networks, so Pods get no static IPs from them. Set agent.enabled=true,agent.ipam=true.") }}
+{{- end }}
+{{- if and $live $hostNetwork (not $hadHostNetwork) }}
+  {{- include "holdfast.warn" (list . "the replicas move to the host network, so that they need no IP from themselves.\nTCP ports 7601 and 7680 must be free on their Nodes, and 7601 open to the other Nodes and Pods.") }}
+{{- end }}
+{{- if and $hasNetworks (not $isLocal) }}
+  {{- include "holdfast.warn" (list . "if the StorageClass's driver needs Pod IPs from Holdfast, the replicas cannot start after a power cut.\nRun the driver in the host network, or install with storage.local.enabled=true.") }}
+{{- end }}
+{{- if $values.allowQuorumLoss }}
+  {{- include "holdfast.warn" (list . "allowQuorumLoss is set, and Helm reuses values. Set it to false in the next upgrade.") }}
+{{- end }}
+
 {{- $paths := list (printf "files/%s.yaml" $values.mode) }}
 {{- range $path, $_ := .Files.Glob "files/group/*.yaml" }}
   {{- $paths = append $paths $path }}
@@ -152,7 +176,12 @@ A test checks that Helm and kustomize render the same objects.
       {{- $_ := set $container.securityContext.capabilities "add" .add }}
       {{- $_ := set $pod "terminationGracePeriodSeconds" .terminationGracePeriodSeconds }}
     {{- end }}
-    {{- if not $values.agent.ipam }}{{ $_ := set $container "args" (list "agent") }}{{ end }}
+    {{- if not $values.agent.ipam }}
+      {{- $_ := set $container "args" (list "agent") }}
+      {{- $capabilities := $container.securityContext.capabilities }}
+      {{- $_ := set $capabilities "add" (without $capabilities.add "DAC_OVERRIDE") }}
+      {{- if not $capabilities.add }}{{ $_ := unset $capabilities "add" }}{{ end }}
+    {{- end }}
     {{- $env := list }}
     {{- range $container.env }}
       {{- if eq .name "HOLDFAST_ENDPOINTS" }}{{ $_ := set . "value" (join "," $endpoints) }}{{ end }}
@@ -215,6 +244,7 @@ A test checks that Helm and kustomize render the same objects.
       {{- range fromYamlArray ($.Files.Get "files/agent/host-network.yaml") }}
         {{- $_ := set $template.spec (base .path) .value }}
       {{- end }}
+      {{- $_ := unset $fields "hostNetwork" }}
       {{- $_ := set $fields "tolerations" (concat $template.spec.tolerations (default (list) $fields.tolerations)) }}
     {{- end }}
     {{- $_ := set $template "spec" (mergeOverwrite $template.spec $fields) }}
@@ -226,16 +256,39 @@ A test checks that Helm and kustomize render the same objects.
     {{- $hash := list $.Release.Revision $object.spec | toJson | sha256sum | trunc 8 }}
     {{- $_ := set $object.metadata "name" (print "holdfast-certs-" $hash) }}
   {{- else if and $isLocal (eq $object.kind "StatefulSet") }}
-    {{- $path := dig "local" "path" "/var/lib/holdfast" $storage }}
     {{- $pod := $object.spec.template.spec }}
-    {{- $fields := include "holdfast.localPod" (dict "pod" $pod "path" $path) | fromYaml }}
+    {{- $fields := include "holdfast.localPod" (dict "pod" $pod "path" $localPath) | fromYaml }}
     {{- range $list := list "volumes" "initContainers" }}
       {{- $_ := set $pod $list (concat (default (list) (get $pod $list)) (get $fields $list)) }}
     {{- end }}
     {{- $_ := merge $pod (pick $fields "securityContext") }}
     {{- /* While its PV is being replaced, the PVC must not bind to an unrelated one. */ -}}
     {{- $_ := set (first $object.spec.volumeClaimTemplates).spec "selector" (deepCopy $object.spec.selector) }}
-    {{- include "holdfast.localVolumes" (dict "root" $ "pod" $pod "path" $path "size" $size) }}
+  {{- end }}
+
+  {{- if eq $object.kind "StatefulSet" }}
+    {{- $checksum := toJson $object.spec.template | replace (toJson $values.image) "" | sha256sum }}
+    {{- $_ := set $object.metadata "annotations" (dict "checksum/pod-template" $checksum) }}
+    {{- $claim := (first $object.spec.volumeClaimTemplates).spec }}
+    {{- if $live }}
+      {{- include "holdfast.keepClaim" (dict "root" $ "wanted" $claim "live" (first $live.spec.volumeClaimTemplates).spec) }}
+      {{- include "holdfast.protectQuorum" (dict "root" $ "wanted" $object "live" $live) }}
+    {{- end }}
+
+    {{- if $isLocal }}
+      {{- $existing := include "holdfast.existingVolumes" $ | fromJsonArray }}
+      {{- if and $existing (not $live) }}
+        {{- /* A PVC does not bind to a smaller PV. */ -}}
+        {{- $_ := set $claim.resources.requests "storage" (last $existing).size }}
+        {{- $ordinals := dict }}
+        {{- range $existing }}{{ $_ := set $ordinals .ordinal true }}{{ end }}
+        {{- if gt (len $ordinals) (int $values.replicas) }}
+          {{- include "holdfast.warn" (list $ (printf "there are volumes of %d replicas. Unless you removed those members, set replicas=%d, or the quorum is at risk." (len $ordinals) (len $ordinals))) }}
+        {{- end }}
+      {{- end }}
+      {{- $pod := $object.spec.template.spec }}
+      {{- include "holdfast.localVolumes" (dict "root" $ "pod" $pod "existing" $existing "path" $localPath "size" $claim.resources.requests.storage) }}
+    {{- end }}
   {{- end }}
   {{- if and ($.Capabilities.APIVersions.Has "security.openshift.io/v1") (has $object.kind (list "StatefulSet" "DaemonSet" "Job")) }}
     {{- include "holdfast.sccBinding" $object }}

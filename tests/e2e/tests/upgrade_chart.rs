@@ -122,7 +122,8 @@ impl Site {
     async fn expect_versions(&self, version: &str, cluster_version: u32) {
         let pods = "kubectl -n holdfast get pods -l 'app.kubernetes.io/name in (holdfast, holdfast-agent)'";
         let images = self.shell(&format!("{pods} -o jsonpath='{{.items[*].spec.containers[0].image}}'"));
-        assert_eq!(images, vec![format!("holdfast:{version}"); 6].join(" "));
+        // Earlier charts have the short name.
+        assert_eq!(images.replace("docker.io/library/", ""), vec![format!("holdfast:{version}"); 6].join(" "));
         // Helm 3 does not wait for the last agent.
         self.shell("kubectl -n holdfast rollout status daemonset/holdfast-agent --timeout 2m");
         if version == VERSION {
