@@ -1,4 +1,6 @@
-//! What three versions of Helm do with `deploy/chart` to CRDs and volumes. The kubelet tier has the Pods, and `--wait`.
+//! What three versions of Helm do with `deploy/chart` to CRDs, volumes and the quorum.
+//!
+//! The kubelet tier has running Pods, and `--wait`.
 
 use std::path::Path;
 
@@ -12,6 +14,9 @@ const INSTALL: &str = "helm install holdfast deploy/chart --create-namespace";
 const UPGRADE: &str = "helm upgrade holdfast deploy/chart --reuse-values";
 const POOLS: &str = "crd/ippools.crd.antrea.io";
 const CRDS: &str = "kubectl get crds --output=jsonpath='{range .items[*]}{.metadata.resourceVersion} {end}'";
+/// Prints the size and the StorageClass of the claim template.
+const CLAIM: &str = "kubectl -n holdfast get statefulset/holdfast \
+    --output=jsonpath={..volumeClaimTemplates[0]..storage}/{..storageClassName}";
 /// Does the work of the Job controller and the kubelet for the hook, with its arguments and its ServiceAccount.
 const RUN_HOOK: &str = r#"
     job() { kubectl -n holdfast "$1" job/holdfast-crds "${@:2}"; }
@@ -58,6 +63,61 @@ impl Operator<'_> {
         let volume = format!("pv/holdfast-data-holdfast-{ordinal}");
         self.run(&format!(
             r#"kubectl patch {volume} -p '{{"metadata":{{"finalizers":null}}}}'; kubectl delete {volume}"#
+        ));
+    }
+
+    /// What an upgrade with these values would print.
+    #[track_caller]
+    fn preview_notes(&self, values: &str) -> String {
+        let printed = self.run(&format!("{UPGRADE} --dry-run=server --set '{values}'"));
+        printed.rsplit_once("NOTES:").expect("notes").1.to_owned()
+    }
+
+    /// Does the work of the kubelet for these replicas.
+    fn set_ready(&self, ordinals: &[usize], is_ready: bool) {
+        let status = if is_ready { "True" } else { "False" };
+        for ordinal in ordinals {
+            self.run(&format!(
+                "kubectl -n holdfast wait pod/holdfast-{ordinal} --for=create
+                 kubectl -n holdfast patch pod/holdfast-{ordinal} --subresource=status --type=merge \
+                     -p 'status: {{phase: Running, conditions: [{{type: Ready, status: \"{status}\"}}]}}'"
+            ));
+        }
+    }
+
+    /// Waits until the StatefulSet controller has recreated a replica with this image.
+    fn wait_for_image(&self, ordinal: usize, image: &str) {
+        let read = format!("kubectl -n holdfast get pod/holdfast-{ordinal} -o jsonpath={{..image}} | grep {image}");
+        self.run(&format!("for _ in $(seq 300); do {read} && exit; sleep 0.2; done; exit 1"));
+    }
+
+    /// Does the work of the volume controller for a PV whose PVC was deleted.
+    fn release(&self, suffix: &str) {
+        let patch = format!("kubectl patch pv/holdfast-data-holdfast-{suffix} --type=merge");
+        self.run(&format!(
+            "{patch} -p 'spec: {{claimRef: {{uid: deleted}}}}'
+             {patch} --subresource=status -p 'status: {{phase: Released}}'"
+        ));
+    }
+
+    /// Leaves what deleting the Namespace leaves of a release. No controller removes the finalizer of a PVC here.
+    fn delete_namespace(&self) {
+        self.run(
+            "kubectl -n holdfast delete statefulset/holdfast --cascade=foreground
+             for claim in $(kubectl -n holdfast get pvc -o name); do
+                 kubectl -n holdfast patch $claim --type=merge -p 'metadata: {finalizers: null}'
+             done
+             kubectl delete namespace holdfast",
+        );
+    }
+
+    fn add_nodes(&self, names: &str) {
+        self.run(&format!(
+            "for name in {names}; do
+                 kubectl create -f - <<< \"{{apiVersion: v1, kind: Node, metadata: {{name: $name}}}}\"
+                 kubectl label node $name kubernetes.io/hostname=$name
+                 kubectl taint node $name node.kubernetes.io/not-ready-
+             done"
         ));
     }
 }
@@ -124,6 +184,7 @@ fn an_upgrade_from_the_first_release_upgrades_only_our_outdated_crds(operator: &
 fn volumes_stay_on_their_nodes(operator: &Operator) {
     let install = format!("{INSTALL} --set storage.local.enabled=true");
     operator.refuses(&format!("{install},replicas=5"), "these are schedulable: [c d e f]");
+    operator.refuses(&format!("{install},pod.nodeSelector.disk=none"), "set replicas=1");
     // This is the type of the volumes of 0.2.0.
     let notes = operator.run(&format!("{install},storage.local.volumeType=local"));
     assert!(notes.contains("holdfast status --kubernetes"), "{notes}");
@@ -180,4 +241,162 @@ fn the_template_applies_and_again_with_another_image(operator: &Operator) {
     }
     assert_eq!(operator.nodes(), "f e d");
     operator.run(&format!("kubectl get {POOLS}"));
+}
+
+#[test]
+fn a_reinstall_gives_released_volumes_successors() {
+    let control_plane = new_control_plane();
+    for helm in HELMS {
+        let operator = Operator { control_plane: &control_plane, helm };
+        let install = format!("{INSTALL} --set 'storage.local.enabled=true,storage.local.nodes={{a,b,c}}'");
+        operator.add_nodes("a b c d e f g");
+        operator.run(&format!("{install} --set storage.size=2Gi"));
+
+        // The phase of the last volume lags behind.
+        operator.delete_namespace();
+        operator.release("0");
+        operator.release("1");
+        operator.run("kubectl patch pv/holdfast-data-holdfast-2 --type=merge -p 'spec: {claimRef: {uid: deleted}}'");
+        let old = "kubectl get pv holdfast-data-holdfast-{0,1,2} --output=jsonpath={..spec}";
+        let before = operator.run(old);
+        operator.run(&install);
+        assert_eq!(operator.nodes(), "a a b b c c");
+        assert_eq!(operator.run(old), before);
+        assert_eq!(operator.run(CLAIM), "2Gi/", "a larger PVC would not bind");
+
+        the_release_survives_the_move_of_every_replica(&operator);
+
+        operator.delete_namespace();
+        for suffix in ["0-2", "1-2", "2-2"] {
+            operator.release(suffix);
+        }
+        operator.run(&format!("kubectl delete node e; {install}"));
+        assert_eq!(operator.nodes(), "a a d d b b e g c c f f");
+
+        operator.run(
+            "helm uninstall holdfast; kubectl delete nodes --all
+             kubectl patch $(kubectl get pv -o name) --type=merge -p 'metadata: {finalizers: null}'
+             kubectl delete pv --all",
+        );
+    }
+}
+
+fn the_release_survives_the_move_of_every_replica(operator: &Operator) {
+    for (ordinal, node) in ["d", "e", "f"].into_iter().enumerate() {
+        operator.release(&format!("{ordinal}-1"));
+        let term = format!("{{matchExpressions: [{{key: kubernetes.io/hostname, operator: In, values: [{node}]}}]}}");
+        operator.run(&format!(
+            "kubectl create -f - <<< '{{apiVersion: v1, kind: PersistentVolume,
+                 metadata: {{name: holdfast-data-holdfast-{ordinal}-2, labels: {{app.kubernetes.io/name: holdfast}}}},
+                 spec: {{accessModes: [ReadWriteOnce], capacity: {{storage: 2Gi}}, hostPath: {{path: /var/lib/holdfast}},
+                     claimRef: {{namespace: holdfast, name: data-holdfast-{ordinal}}},
+                     nodeAffinity: {{required: {{nodeSelectorTerms: [{term}]}}}}}}}}'"
+        ));
+    }
+
+    operator.run(&format!("kubectl delete nodes a b c; {UPGRADE} --set image=holdfast:next; helm rollback holdfast"));
+    assert_eq!(operator.nodes(), "a a d b b e c c f");
+    let manifest = operator.run("helm get manifest holdfast");
+    assert_eq!(manifest.matches("name: holdfast-data-holdfast-").count(), 6, "three are the controller's");
+}
+
+#[test]
+fn an_upgrade_does_not_restart_a_replica_that_the_quorum_needs() {
+    let control_plane = new_control_plane();
+    let operator = Operator { control_plane: &control_plane, helm: HELMS[1] };
+    operator.run(INSTALL);
+    operator.preview_notes("image=without:quorum");
+    operator.set_ready(&[0, 1], true);
+    operator.preview_notes("image=highest:unready");
+
+    operator.set_ready(&[2], true);
+    operator.set_ready(&[0], false);
+    for helm in HELMS {
+        let operator = Operator { control_plane: &control_plane, helm };
+        for change in ["image=holdfast:next", "options.HOLDFAST_NODE_GRACE=30s"] {
+            let why = "restarts holdfast-2 while other replicas are not ready: holdfast-0";
+            operator.refuses(&format!("{UPGRADE} --set {change}"), why);
+        }
+        operator.preview_notes("agent.enabled=true,agent.ipam=false");
+        let notes = operator.preview_notes("image=holdfast:next,allowQuorumLoss=true");
+        assert!(notes.contains("WARNING: allowQuorumLoss is set"), "{helm}: {notes}");
+    }
+
+    // The rollout stops at the second replica.
+    operator.set_ready(&[0], true);
+    operator.run(&format!("{UPGRADE} --set image=holdfast:broken"));
+    operator.wait_for_image(2, "holdfast:broken");
+    operator.set_ready(&[2], true);
+    operator.wait_for_image(1, "holdfast:broken");
+    let notes = operator.preview_notes("image=holdfast:fixed");
+    assert!(notes.contains("delete pod holdfast-1"), "{notes}");
+}
+
+#[test]
+fn replicas_can_be_lowered_only_after_their_members_are_removed() {
+    let control_plane = new_control_plane();
+    let operator = Operator { control_plane: &control_plane, helm: HELMS[0] };
+    operator.run(&format!("{INSTALL} --set replicas=5"));
+    operator.set_ready(&[0, 1, 2, 3, 4], true);
+    operator.refuses(&format!("{UPGRADE} --set replicas=3"), "stops Raft members: holdfast-4, holdfast-3.");
+
+    // Five replicas can spare one during a rollout, but not two.
+    operator.set_ready(&[0], false);
+    operator.preview_notes("image=holdfast:next");
+    operator.set_ready(&[1], false);
+    operator.refuses(&format!("{UPGRADE} --set image=holdfast:next"), "not ready: holdfast-0, holdfast-1.");
+    operator.set_ready(&[0, 1], true);
+
+    // A removed member exits.
+    operator.set_ready(&[3, 4], false);
+    operator.preview_notes("replicas=3");
+    operator.set_ready(&[2], false);
+    operator.refuses(&format!("{UPGRADE} --set replicas=1"), "stops Raft members: holdfast-1.");
+    operator.set_ready(&[1], false);
+    operator.run(&format!("{UPGRADE} --set replicas=1"));
+}
+
+#[test]
+fn an_upgrade_keeps_the_claim_template() {
+    let control_plane = new_control_plane();
+    for helm in HELMS {
+        let operator = Operator { control_plane: &control_plane, helm };
+        operator.run(&format!("{INSTALL} --set storageClass=slow"));
+        assert!(!operator.preview_notes("storage.size=4096Mi").contains("WARNING"));
+
+        let notes = operator.run(&format!("{UPGRADE} --set storage.size=8Gi,storageClass=fast"));
+        assert!(notes.contains("keeps \"slow\""), "{notes}");
+        assert!(notes.contains("kubectl -n holdfast patch pvc data-holdfast-2"), "{notes}");
+        assert_eq!(operator.run(CLAIM), "4Gi/slow");
+
+        let to_local = format!("{UPGRADE} --set storageClass=,storage.local.enabled=true");
+        operator.refuses(&to_local, "cannot change the kind of storage");
+        operator.run("helm uninstall holdfast");
+    }
+}
+
+#[test]
+fn networks_without_ipam_get_a_warning_and_the_replicas_stay_in_the_host_network() {
+    let control_plane = new_control_plane();
+    let operator = Operator { control_plane: &control_plane, helm: HELMS[0] };
+    let values = "agent.enabled=true,agent.ipam=false,agent.networks.a\\.conflist=text";
+    let notes = operator.run(&format!("{INSTALL} --set '{values}'"));
+    assert!(notes.contains("WARNING: no agent installs agent.networks"), "{notes}");
+
+    let notes = operator.run(&format!("{UPGRADE} --set agent.ipam=true"));
+    assert!(notes.contains("the replicas move to the host network"), "{notes}");
+
+    operator.run(&format!("{UPGRADE} --set agent.ipam=false"));
+    assert_eq!(operator.run("kubectl -n holdfast get statefulset/holdfast -o jsonpath={..spec.hostNetwork}"), "true");
+}
+
+#[test]
+fn the_manifest_of_the_readme_applies_after_its_pools() {
+    let readme = include_str!("../../../../README.md");
+    let between = |start: &str, end: &str| readme.split_once(start).and_then(|it| it.1.split(end).next()).expect(start);
+    let pools = between("[pools](", ")");
+    let manifest = between("```yaml\n", "```");
+
+    let script = format!("kubectl apply -f {pools}; kubectl apply -f - <<< '{manifest}'");
+    new_control_plane().shell(Path::new(ROOT), &script).expect(0);
 }

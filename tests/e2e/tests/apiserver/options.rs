@@ -75,6 +75,14 @@ fn objects(manifest: &str) -> BTreeMap<(String, String), Value> {
         job["metadata"]["name"] = Value::from("holdfast-certs");
         job["spec"]["ttlSecondsAfterFinished"] = Value::Null;
     }
+    // Only the chart compares Pod templates.
+    for set in objects.iter_mut().filter(|it| it["kind"] == "StatefulSet") {
+        set["metadata"]["annotations"] = Value::Null;
+    }
+    // Older versions of kustomize do not know that these have no Namespace. The API server ignores it.
+    for policy in objects.iter_mut().filter(|it| it["apiVersion"] == "admissionregistration.k8s.io/v1") {
+        policy["metadata"]["namespace"] = Value::Null;
+    }
     let name = |value: &Value| value.as_str().expect("text").to_owned();
     objects.into_iter().map(|it| ((name(&it["kind"]), name(&it["metadata"]["name"])), it)).collect()
 }
@@ -88,7 +96,20 @@ fn template(namespace: &str) -> Command {
 }
 
 fn by_helm(namespace: &str, values: &[&str]) -> BTreeMap<(String, String), Value> {
-    objects(&run(template(namespace).arg("--set=crds.install=false").args(values)).expect(0).out)
+    let manifest = run(template(namespace).arg("--set=crds.install=false").args(values)).expect(0).out;
+    // The bases have the short name, which users' `images` entries match.
+    let mut made = objects(&manifest.replace("docker.io/library/holdfast:", "holdfast:"));
+
+    // The chart has some objects of `deploy/agent` in every revision, and keeps them.
+    let has_agents = made.keys().any(|(kind, _)| kind == "DaemonSet");
+    made.retain(|(_, name), object| {
+        let is_lasting = name == "holdfast-agent" || name.starts_with("replica-");
+        if is_lasting {
+            object["metadata"].as_object_mut().expect("a map").remove("annotations");
+        }
+        has_agents || !is_lasting
+    });
+    made
 }
 
 #[test]
@@ -99,9 +120,21 @@ fn the_chart_has_the_crds_of_its_mode() {
         let crds = objects(&control_plane.kubectl(&["kustomize", &format!("{ROOT}/{directory}")]).expect(0).out);
         for (key, mut crd) in crds {
             crd["metadata"]["annotations"]["helm.sh/resource-policy"] = "keep".into();
+            crd["metadata"]["annotations"]["argocd.argoproj.io/sync-options"] = "Prune=false".into();
             assert_eq!(made.remove(&key), Some(crd), "{mode}");
         }
         assert!(made.keys().all(|(kind, _)| kind != "CustomResourceDefinition"), "{mode}");
+    }
+}
+
+#[test]
+fn one_value_turns_off_self_repair_and_its_rights() {
+    for (value, expected) in [("null", "true"), ("true", "true"), ("false", "false")] {
+        let made = by_helm("holdfast", &[&format!("--set=selfRepair={value}")]);
+
+        let replicas = made[&("StatefulSet".to_owned(), "holdfast".to_owned())].to_string();
+        assert!(replicas.contains(&format!(r#"{{"name":"HOLDFAST_SELF_REPAIR","value":"{expected}"}}"#)), "{replicas}");
+        assert_eq!(made.keys().any(|(_, name)| name.contains("self-repair")).to_string(), expected);
     }
 }
 
@@ -157,7 +190,7 @@ fn the_chart_makes_the_same_objects() {
 }
 
 #[test]
-fn the_chart_has_agents_for_second_networks_with_their_own_values() {
+fn the_chart_has_agents_with_their_own_values() {
     let _control_plane = control_plane();
     let values = [
         "--set=agent.enabled=true,agent.cniBinDir=/cni,agent.networks.lan\\.conflist=text",
@@ -165,7 +198,6 @@ fn the_chart_has_agents_for_second_networks_with_their_own_values() {
     ];
     let made = by_helm("other", &values);
     let object = |kind: &str, name: &str| made[&(kind.to_owned(), name.to_owned())].clone();
-    assert!(object("StatefulSet", "holdfast")["spec"]["template"]["spec"]["hostNetwork"].is_null());
     assert_eq!(object("Service", "replica-2")["metadata"]["namespace"], "other");
     assert_eq!(object("ConfigMap", "holdfast-networks")["data"], json!({"lan.conflist": "text"}));
     let roles = object("ConfigMap", "holdfast-roles").to_string();
@@ -205,6 +237,95 @@ fn the_chart_makes_the_same_gateway_and_refuses_it_beside_antrea() {
         let refused = run(template("holdfast").args([GATEWAY, value])).expect(1).err;
         assert!(refused.contains(&format!("agent.egressGateway requires {needed}")), "{refused}");
     }
+}
+
+#[test]
+fn the_replicas_use_the_host_network_if_the_agents_may_install_a_network() {
+    for (values, expected) in [
+        ("agent.networks.a\\.conflist=text", true),
+        ("agent.networks.a\\.conflist=text,agent.manageNetworks=true", true),
+        ("agent.networks.a\\.conflist=text,pod.hostNetwork=false", true),
+        // The ConfigMap is the user's.
+        ("agent.manageNetworks=false", true),
+        ("agent.manageNetworks=true", false),
+        ("agent.ipam=false", false),
+    ] {
+        let made = by_helm("holdfast", &[&format!("--set=agent.enabled=true,{values}")]);
+        let replicas = &made[&("StatefulSet".to_owned(), "holdfast".to_owned())];
+        assert_eq!(replicas["spec"]["template"]["spec"]["hostNetwork"] == true, expected, "{values}");
+    }
+}
+
+#[test]
+fn only_agents_with_ipam_may_write_to_directories_of_other_users() {
+    for (values, expected) in [
+        ("agent.ipam=true", json!(["DAC_OVERRIDE"])),
+        ("agent.egressGateway=true", json!(["DAC_OVERRIDE", "NET_ADMIN", "NET_RAW"])),
+        ("agent.egressGateway=true,agent.ipam=false", json!(["NET_ADMIN", "NET_RAW"])),
+        ("agent.ipam=false", Value::Null),
+    ] {
+        let made = by_helm("holdfast", &[&format!("--set=agent.enabled=true,{values}")]);
+        let agents = &made[&("DaemonSet".to_owned(), "holdfast-agent".to_owned())];
+        let container = &agents["spec"]["template"]["spec"]["containers"][0];
+        assert_eq!(container["securityContext"]["capabilities"]["add"], expected, "{values}");
+    }
+}
+
+#[test]
+fn the_chart_works_as_a_subchart() {
+    let parent = tempfile::tempdir().expect("a temporary directory");
+    let dependency = json!({"name": "holdfast", "version": "*", "condition": "holdfast.enabled"});
+    let chart = json!({"apiVersion": "v2", "name": "platform", "version": "1.0.0", "dependencies": [dependency]});
+    std::fs::write(parent.path().join("Chart.yaml"), chart.to_string()).expect("writes");
+    std::fs::create_dir(parent.path().join("charts")).expect("a directory");
+    run(Command::new("cp").arg("-r").arg(format!("{ROOT}/deploy/chart")).arg(parent.path().join("charts"))).expect(0);
+
+    for is_enabled in [true, false] {
+        let values = format!("--set=holdfast.enabled={is_enabled},global.team=network");
+        let args = ["template", text(parent.path()), "--kube-version=1.36.0", &values];
+        let manifest = run(Command::new(tool("helm")).args(args)).expect(0).out;
+        assert_eq!(manifest.contains("kind: StatefulSet"), is_enabled);
+    }
+}
+
+#[test]
+fn the_chart_has_the_full_image_name_and_kustomize_can_replace_the_short_one() {
+    let images = |manifest: &str| -> Vec<String> {
+        manifest.lines().filter_map(|line| Some(line.split_once(" image: ")?.1.to_owned())).collect()
+    };
+    let full_name = format!("docker.io/library/holdfast:{}", env!("CARGO_PKG_VERSION"));
+    let by_helm = run(template("holdfast").arg("--set=agent.enabled=true")).expect(0).out;
+    assert_eq!(images(&by_helm), [full_name.as_str(); 4]);
+
+    let own = kustomization("deploy/agent", "prometheus", "holdfast");
+    let overlay = json!({
+        "resources": ["holdfast/deploy/agent"],
+        "images": [{"name": "holdfast", "newName": "docker.io/library/holdfast"}],
+    });
+    std::fs::write(own.path().join("kustomization.yaml"), overlay.to_string()).expect("writes");
+    let by_kustomize = run(Command::new(tool("kubectl")).arg("kustomize").arg(own.path())).expect(0).out;
+    assert_eq!(images(&by_kustomize), [full_name.as_str(); 4]);
+}
+
+#[test]
+fn argo_cd_prunes_no_volume_and_runs_the_certificate_job_as_a_hook() {
+    let made = by_helm("holdfast", &["--set=storage.local.enabled=true,storage.local.nodes={a,b,c}"]);
+    let volume = &made[&("PersistentVolume".to_owned(), "holdfast-data-holdfast-0".to_owned())];
+    assert_eq!(volume["metadata"]["annotations"]["argocd.argoproj.io/sync-options"], "Prune=false");
+
+    let own = kustomization("deploy/agent", "argo-cd", "holdfast");
+    let manifest = run(Command::new(tool("kubectl")).arg("kustomize").arg(own.path())).expect(0).out;
+    assert!(!manifest.contains("ttlSecondsAfterFinished"), "{manifest}");
+    let job = &objects(&manifest)[&("Job".to_owned(), "holdfast-certs".to_owned())];
+    assert_eq!(job["metadata"]["annotations"]["argocd.argoproj.io/hook"], "Sync");
+}
+
+#[test]
+fn a_stuck_renewal_ends_before_the_next_one() {
+    let made = by_helm("holdfast", &[]);
+    let renewal = &made[&("CronJob".to_owned(), "holdfast-certs".to_owned())];
+    let deadline = renewal["spec"]["jobTemplate"]["spec"]["activeDeadlineSeconds"].as_u64();
+    assert!(deadline.is_some_and(|seconds| seconds < 24 * 3_600), "{renewal}");
 }
 
 /// Whether the SCC `nonroot-v2` admits a Pod, by the fields of its published definition.
