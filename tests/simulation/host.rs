@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use holdfast_api::connection::WINDOW_BYTES;
-use holdfast_raft::{Connect, Connection, FreeSpace, LogWrites, Node, NodeConfig, Role, Timings};
+use holdfast_raft::{Connect, Connection, FreeSpace, LogWrites, MemberRepair, Node, NodeConfig, NodeId, Role, Timings};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::{Builder, Runtime};
 use tokio_stream::wrappers::UnboundedReceiverStream;
@@ -33,6 +33,8 @@ pub struct View {
     pub purged: u64,
     /// The last index in its log.
     pub last_log: u64,
+    /// The members as it sees them, and whether each votes.
+    pub members: BTreeMap<NodeId, bool>,
     /// Why it stopped or did not start.
     pub ended: Option<String>,
     /// The requests that are complete, and their results.
@@ -60,6 +62,8 @@ pub struct Host {
     pub machine: &'static Machine,
     /// What the simulation knows of its replica.
     pub view: Arc<Mutex<View>>,
+    /// The ID of the replica that has last started on its disk.
+    pub disk_owner: Arc<Mutex<NodeId>>,
     /// The time up to which it has run. That is behind the simulation's time while the host is paused.
     clock: Duration,
     dir: PathBuf,
@@ -80,6 +84,8 @@ pub struct World {
     pub seed: u64,
     /// For how long a leader's own proposals stay unwritten.
     pub leader_delay: Duration,
+    /// Whether the replicas run with self-repair.
+    pub has_self_repair: bool,
 }
 
 /// An address that only the simulated network knows.
@@ -132,7 +138,17 @@ impl Host {
         let number = u32::try_from(index).expect("the number is small") + 1;
         let machine = Machine::new(number, world.seed, Some(&dir));
         machine.disk().begin(&dir, true);
-        Host { index, name, machine, view: Arc::default(), clock: Duration::ZERO, dir, runtime: None, starts: 0 }
+        Host {
+            index,
+            name,
+            machine,
+            view: Arc::default(),
+            disk_owner: Arc::default(),
+            clock: Duration::ZERO,
+            dir,
+            runtime: None,
+            starts: 0,
+        }
     }
 
     /// What the simulation knows of its replica.
@@ -160,17 +176,21 @@ impl Host {
         });
         let (config, view, history) = (world.config(self), self.view.clone(), world.history.clone());
         let incoming = world.network.listen(self.index);
+        let has_self_repair = world.has_self_repair;
+        let disk_owner = self.disk_owner.clone();
         let name = format!("{}{}", self.name, self.starts);
         let seed = world.seed.wrapping_mul(31).wrapping_add(self.starts * 8 + self.index as u64);
         machine.enter(|| {
             runtime.spawn(async move {
                 let set = |change: &dyn Fn(&mut View)| change(&mut view.lock());
-                let node = match Node::start(config).await {
+                let start = if has_self_repair { Node::start_with_self_repair } else { Node::start };
+                let node = match start(config).await {
                     Ok(node) => node,
                     Err(error) => {
                         return set(&|view| view.ended = Some(format!("the replica does not start: {error}")));
                     }
                 };
+                *disk_owner.lock() = node.id();
                 let client = Client { node: node.clone(), machine, history };
                 set(&|view| view.client = Some(client.clone()));
                 let server = Server::builder()
@@ -180,6 +200,9 @@ impl Host {
                 tokio::spawn(server.serve_with_incoming(UnboundedReceiverStream::new(incoming)));
                 tokio::spawn(client.run(name, seed));
                 tokio::spawn(watch(node.clone(), view.clone()));
+                if has_self_repair {
+                    tokio::spawn(repair(node.clone()));
+                }
                 let why = node.fatal().await;
                 set(&|view| view.ended = Some(why.to_string()));
             });
@@ -255,6 +278,16 @@ impl Host {
         self.machine.set_dead(false);
     }
 
+    /// Takes out its disk, which then lies at `to`, and puts in the one at `from`, or an empty one.
+    pub fn swap_disk(&mut self, to: &std::path::Path, from: Option<&std::path::Path>) {
+        fs::rename(&self.dir, to).expect("the path exists");
+        match from {
+            Some(from) => fs::rename(from, &self.dir).expect("the path exists"),
+            None => fs::create_dir_all(&self.dir).expect("the disk has room"),
+        }
+        self.machine.disk().begin(&self.dir, true);
+    }
+
     /// Replaces its disk by an empty one.
     pub fn wipe(&mut self) {
         fs::remove_dir_all(&self.dir).expect("the path exists");
@@ -272,6 +305,15 @@ impl Drop for Host {
     }
 }
 
+/// The grace period is far shorter than a replica's, so that replacements meet other faults.
+async fn repair(node: Node) {
+    let mut repair = MemberRepair::new(node, Duration::from_millis(300));
+    loop {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        repair.run_round().await;
+    }
+}
+
 async fn watch(node: Node, view: Arc<Mutex<View>>) {
     loop {
         let status = node.status().await;
@@ -279,6 +321,7 @@ async fn watch(node: Node, view: Arc<Mutex<View>>) {
             let mut view = view.lock();
             (view.term, view.is_leader) = (status.term, status.role == Role::Leader);
             (view.purged, view.last_log) = (status.purged.unwrap_or(0), status.last_log.unwrap_or(0));
+            view.members = status.members.iter().map(|member| (member.id.node, member.voter)).collect();
         }
         tokio::time::sleep_until((Instant::now() + Duration::from_millis(50)).into()).await;
     }

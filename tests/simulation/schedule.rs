@@ -1,10 +1,12 @@
 //! One simulation run. The seed determines which faults occur, and when.
 
+mod disks;
 mod requests;
 mod trouble;
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use holdfast_raft::{Node, NodeId};
@@ -29,6 +31,8 @@ const CALM: Duration = Duration::from_secs(5);
 pub struct Schedule {
     world: World,
     hosts: Vec<Host>,
+    /// The directory with all disks.
+    root: PathBuf,
     /// The machine of the simulation's own thread.
     outside: &'static Machine,
     dice: Dice,
@@ -58,6 +62,8 @@ pub struct Schedule {
     /// The leader and its term, if it has no trouble, and since when.
     calm: Option<(Duration, usize, u64)>,
     highest_term: u64,
+    /// The members as the latest leader saw them.
+    last_members: BTreeMap<NodeId, bool>,
 }
 
 /// The result of a run.
@@ -79,11 +85,13 @@ impl Schedule {
             history: crate::workload::History::default(),
             seed,
             leader_delay: Duration::ZERO,
+            has_self_repair: false,
         };
         let outside = Machine::new(0, seed, None);
         let hosts: Vec<Host> = outside.enter(|| (0..replicas).map(|index| Host::new(index, &world, root)).collect());
         Schedule {
             hosts,
+            root: root.to_owned(),
             outside,
             dice: Dice::new(seed),
             now: Duration::ZERO,
@@ -100,6 +108,7 @@ impl Schedule {
             unexplained_end: None,
             calm: None,
             highest_term: 0,
+            last_members: BTreeMap::new(),
             world,
         }
     }
@@ -283,7 +292,9 @@ impl Schedule {
         };
         if let Some(ended) = ended {
             self.note(format!("{} ended: {ended}", self.name(host)));
-            if !self.hosts[host].machine.disk().has_refused() {
+            // A returning disk may be that of a member that was replaced meanwhile.
+            let is_replaced = self.world.has_self_repair && ended.contains("was removed from Raft cluster");
+            if !is_replaced && !self.hosts[host].machine.disk().has_refused() {
                 self.unexplained_end =
                     Some(format!("{} ended, and its disk took all writes: {ended}", self.name(host)));
             }
@@ -313,6 +324,7 @@ impl Schedule {
                 && let Some(term) = *client.node.leadership().borrow()
             {
                 leaders.push((index, term));
+                self.last_members.clone_from(&view.members);
             }
         }
         if leaders.len() > 1 {
@@ -356,6 +368,13 @@ impl Schedule {
             && self.stopping[host].is_none()
             && self.full[host].is_none()
             && self.lost != Some(host)
+            // An empty replica is not part of any quorum.
+            && (!self.world.has_self_repair || self.is_voter(host))
+    }
+
+    fn is_voter(&self, host: usize) -> bool {
+        let views = self.hosts.iter().map(|other| other.view().members.clone());
+        self.node(host).is_some_and(|node| views.filter(|it| !it.is_empty()).all(|it| it.get(&node) == Some(&true)))
     }
 
     fn has_quorum(&self, host: usize) -> bool {

@@ -95,6 +95,15 @@ fn run_with(seed: u64, replicas: usize, scenario: impl FnOnce(&mut Schedule) -> 
 
 #[test]
 fn a_group_survives_random_trouble() {
+    run_seeds(Schedule::run);
+}
+
+#[test]
+fn self_repair_loses_no_write_while_disks_are_wiped_and_return() {
+    run_seeds(Schedule::run_with_self_repair);
+}
+
+fn run_seeds(run: fn(Schedule) -> Report) {
     let (first, count) = (number("HOLDFAST_SEED", 1), number("HOLDFAST_SCHEDULES", 3));
     let (next, done) = (AtomicU64::new(first), AtomicUsize::new(0));
     let failed = Mutex::new(Vec::new());
@@ -102,7 +111,7 @@ fn a_group_survives_random_trouble() {
         for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
             scope.spawn(|| {
                 while let Some(seed) = Some(next.fetch_add(1, Ordering::Relaxed)).filter(|seed| *seed < first + count) {
-                    let report = report(seed, 3, Schedule::run);
+                    let report = report(seed, 3, run);
                     done.fetch_add(report.done, Ordering::Relaxed);
                     if let Some(violation) = report.violation {
                         eprintln!("seed {seed}: {violation}");

@@ -42,6 +42,8 @@ pub(crate) struct MemberChanger {
     /// Held while the members are changed, and while the cluster version is raised to one that a new member may not
     /// support.
     pub(crate) changing: Arc<tokio::sync::Mutex<()>>,
+    /// The last successor that this replica has chosen by itself for each member name.
+    pub(crate) chosen_successors: parking_lot::Mutex<BTreeMap<String, NodeId>>,
 }
 
 /// The result of a membership change that did not fail.
@@ -182,7 +184,9 @@ impl MemberChanger {
         let former = self.members.find_by_name(name);
         let others: BTreeSet<NodeId> = former.iter().map(|(other, ..)| *other).filter(|other| *other != node).collect();
         if others.is_empty() {
-            return Err(MemberError::NothingToReplace { name: name.to_owned() });
+            // A script that repeats `member replace` until it succeeds must end, also if self-repair was faster.
+            let was_repaired = self.chosen_successors.lock().get(name) == Some(&node);
+            return if was_repaired { Ok(()) } else { Err(MemberError::NothingToReplace { name: name.to_owned() }) };
         }
         let voters = self.members.voters();
         if !voters.is_disjoint(&others) {
@@ -236,7 +240,7 @@ impl MemberChanger {
     }
 
     /// Whether a replica got entries of this cluster from a leader that failed before it had committed the addition.
-    fn was_never_added(&self, answer: &pb::IdentifyResponse) -> bool {
+    pub(super) fn was_never_added(&self, answer: &pb::IdentifyResponse) -> bool {
         let is_ours = self.join_client.peers.cluster().is_some_and(|cluster| cluster.0 == answer.cluster);
         let membership = wire::decode_membership(&answer.membership).unwrap_or_default();
         is_ours && membership.membership().get_node(&answer.node).is_none()

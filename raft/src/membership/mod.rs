@@ -8,6 +8,7 @@
 //! | `change` | the membership changes that an operator can request |
 //! | `transfer` | transfers leadership to another voter |
 //! | `changer` | adds, promotes, moves, replaces and removes members, as leader |
+//! | `repair_plan`, `repair` | decide on and replace members that have come back empty, as leader |
 //! | `router` | forwards a change to the leader |
 //! | `non_member` | forwards a change from a replica that is not a member yet |
 //! | `removal` | detects that this replica was removed |
@@ -21,6 +22,8 @@ mod duplicate_restore;
 mod non_member;
 pub(crate) mod poller;
 mod removal;
+mod repair;
+mod repair_plan;
 pub(crate) mod rollback_window;
 mod router;
 mod superseded;
@@ -31,6 +34,9 @@ pub(crate) use changer::{ChangeOutcome, MemberChanger};
 pub(crate) use duplicate_restore::DuplicateRestoreCheck;
 pub(crate) use non_member::forward_from_non_member;
 pub(crate) use removal::{RemovalCheck, ensure_not_removed};
+pub use repair::RepairRound;
+pub(crate) use repair::repair_members;
+pub(crate) use repair_plan::RepairPlanner;
 pub(crate) use router::ChangeRouter;
 pub(crate) use superseded::{SupersededCheck, ensure_not_superseded, mark_superseded};
 pub(crate) use transfer::LeadershipTransfer;

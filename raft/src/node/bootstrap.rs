@@ -10,7 +10,8 @@
 //! empty, so the first member starts over with the others' current IDs.
 //!
 //! An empty replica does not join an existing cluster by itself, because it may have voted there before it lost its
-//! data. It waits for `holdfast member replace`, or for `holdfast member add` if no member has its name.
+//! data. It waits for the leader's self-repair or `holdfast member replace`, or for `holdfast member add` if no member
+//! has its name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -183,7 +184,8 @@ fn cluster_exists_error(replica: &Replica, answer: &pb::IdentifyResponse) -> Boo
     BootstrapError::NeedsOperator(if members.any(|(_, member)| member.name == *name) {
         format!(
             "Raft cluster {cluster} already exists, and this replica has none of its data; check that its volume is \
-             mounted; if the data is lost, run `holdfast member replace {name}`, which needs a quorum of the others"
+             mounted; if the data is lost, run `holdfast member replace {name}`, which needs a quorum of the others; \
+             a leader with --self-repair does that by itself"
         )
     } else {
         format!("Raft cluster {cluster} has no member {name}; to join, run {}", member_add_command(replica))

@@ -14,11 +14,11 @@ use tokio::sync::watch;
 use crate::config::{MESSAGE_BYTES_MAX, NodeConfig};
 use crate::error::{Error, MemberError, ProposeError, ReadError};
 use crate::log::Segment;
-use crate::membership::{MemberChange, forward_from_non_member};
-use crate::node::bootstrap;
+use crate::membership::{MemberChange, MemberChanger, forward_from_non_member};
 use crate::node::peer_service::PeerService;
 use crate::node::replica::Replica;
 use crate::node::running::Running;
+use crate::node::{bootstrap, obsolete_data};
 use crate::request::Proposed;
 use crate::state_machine::store_writer;
 use crate::status::{MemberId, MemberStatus, Phase, Role, Status};
@@ -47,6 +47,26 @@ impl Node {
     #[inline(never)]
     pub fn start(config: NodeConfig) -> BoxFuture<'static, Result<Node, Error>> {
         Box::pin(Node::open(config))
+    }
+
+    /// As [`start`](Node::start), but data that belongs to a removed member is set aside, and the replica starts empty.
+    #[inline(never)]
+    pub fn start_with_self_repair(config: NodeConfig) -> BoxFuture<'static, Result<Node, Error>> {
+        Box::pin(async move {
+            let error = match Node::start(config.clone()).await {
+                Err(error) if !matches!(error, Error::Config { .. } | Error::InUse { .. }) => error,
+                started => return started,
+            };
+
+            match obsolete_data::set_aside_if_removed(&config).await {
+                Ok(true) => Node::start(config).await,
+                Ok(false) => Err(error),
+                Err(cause) => {
+                    tracing::warn!(%cause, "cannot check or set aside the data directory");
+                    Err(error)
+                }
+            }
+        })
     }
 
     async fn open(config: NodeConfig) -> Result<Node, Error> {
@@ -332,6 +352,11 @@ impl Node {
         let others = config.initial_members.iter().filter(|(name, _)| *name != config.name);
         let others: Vec<_> = others.map(|(_, address)| address.clone()).collect();
         forward_from_non_member(&self.replica.join_client(), &others, &change, deadline).await
+    }
+
+    pub(super) fn changer_if_leader(&self) -> Option<&MemberChanger> {
+        let running = self.replica.running()?;
+        running.leadership.term().map(|_| &*running.member_changes.changer)
     }
 
     /// Whether the disk has space for another snapshot. One that fills the disk would stop the replica at its next

@@ -8,13 +8,17 @@
 //! | `restore` | makes a one-member cluster from a snapshot, an archive or a surviving replica |
 //! | `migrate` | converts a data directory of format 0 |
 //! | `bootstrap` | bootstraps the cluster, once |
+//! | `obsolete_data` | sets aside the data of a removed member |
 //! | `peer_service` | the gRPC service for the other replicas |
 //! | `handle` | [`Node`], the public API |
+//! | `member_repair` | [`MemberRepair`], which replaces empty members |
 
 pub(crate) mod bootstrap;
 mod handle;
 pub(crate) mod housekeeping;
+mod member_repair;
 pub(crate) mod migrate;
+mod obsolete_data;
 pub(crate) mod peer_service;
 pub(crate) mod replica;
 pub(crate) mod restore;
@@ -22,3 +26,4 @@ pub(crate) mod running;
 pub(crate) mod startup;
 
 pub use handle::Node;
+pub use member_repair::MemberRepair;

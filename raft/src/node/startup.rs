@@ -270,6 +270,7 @@ impl Startup<'_> {
             applied: self.replica.applied.clone(),
             transfer: self.build_leadership_transfer(group_commit),
             changing: Arc::default(),
+            chosen_successors: parking_lot::Mutex::default(),
         }
     }
 

@@ -52,7 +52,7 @@ impl Schedule {
                 });
             }
             11 if is_running => self.fill_disk(host),
-            12 if is_running && self.lost.is_none() && self.is_formed() => {
+            12 if is_running && !self.world.has_self_repair && self.lost.is_none() && self.is_formed() => {
                 let former = self.hosts[host].view().client.as_ref().map(|client| client.node.id());
                 let is_removed = self.dice.one_in(2);
                 self.lose(host);

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use super::format::list_dir_or_empty;
+use super::set_aside::SET_ASIDE_PREFIX;
 use crate::error::Error;
 
 /// `OVERLAYFS_SUPER_MAGIC`, `TMPFS_MAGIC` and `RAMFS_MAGIC` of `linux/magic.h`.
@@ -44,5 +45,5 @@ fn find_ephemeral_file_system(data_dir: &Path) -> Option<&'static str> {
 fn has_replica_data(data_dir: &Path) -> bool {
     let entries = list_dir_or_empty(data_dir);
     let mut names = entries.iter().filter_map(|path| path.file_name()?.to_str());
-    names.any(|name| name == "identity" || name.starts_with("replaced-"))
+    names.any(|name| name == "identity" || name.starts_with(SET_ASIDE_PREFIX))
 }

@@ -20,7 +20,7 @@ pub(crate) enum Marker {
 }
 
 impl Marker {
-    fn file_name(self) -> &'static str {
+    pub(super) fn file_name(self) -> &'static str {
         match self {
             Marker::Diverged => "diverged",
             Marker::Removed => "removed",

@@ -11,6 +11,7 @@
 //! | `ephemeral` | recognises a directory on overlayfs or tmpfs |
 //! | `lock` | the file `lock`: keeps other processes out |
 //! | `marker` | the files `diverged`, `removed`, `superseded` and `restoring`: why this replica must not start |
+//! | `set_aside` | the directories `replaced-*`: the data of earlier members |
 
 mod bootstrap_version;
 mod durable;
@@ -21,6 +22,7 @@ mod identity;
 mod lock;
 mod marker;
 mod previous_members;
+mod set_aside;
 
 pub(crate) use bootstrap_version::read_bootstrap_version;
 pub(crate) use durable::{replace_file, sync_parent};
@@ -31,3 +33,4 @@ pub(crate) use identity::Identity;
 pub(crate) use lock::DirLock;
 pub(crate) use marker::{Marker, ensure_not_half_restored};
 pub(crate) use previous_members::PreviousMembers;
+pub(crate) use set_aside::set_aside_removed_data;
