@@ -10,6 +10,7 @@ resources:
   - disruption-budget.yaml
   - priority-class.yaml
   - roles.yaml
+  - self-repair.yaml
   - certificates.yaml
   - statefulset.yaml
 replacements:

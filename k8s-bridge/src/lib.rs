@@ -15,6 +15,7 @@
 //! | `mirror` | ledger → objects |
 //! | `antrea` | coexistence with Antrea's IPAM |
 //! | [`pods`] | looks up the Pod of a CNI ADD |
+//! | [`self_repair`] | gives a replica another volume after its Node was deleted |
 //! | [`session`] | the bridge's lifecycle across Raft terms |
 
 mod antrea;
@@ -28,6 +29,7 @@ mod mirror;
 pub mod pods;
 mod reconcile;
 mod requests;
+pub mod self_repair;
 pub mod session;
 mod watch;
 

@@ -76,6 +76,11 @@ impl Bridge {
         Tokens::new(self.token_client.clone())
     }
 
+    /// A client of the same API server, for tasks on the replica's own threads.
+    pub(crate) fn replica_client(&self) -> kube::Client {
+        self.token_client.clone()
+    }
+
     /// A verifier of Node tokens. It caches the same API server's signing keys in the data directory.
     pub fn node_tokens(&self, data_dir: &Path) -> NodeTokens {
         NodeTokens::new(self.token_client.clone(), data_dir)

@@ -13,6 +13,7 @@
 //! | `metrics` | `/metrics`, `/livez` and `/readyz` |
 //! | [`kubeconfig`], [`bridge`] | the Kubernetes client, and the Kubernetes bridge of a replica |
 //! | `security`, [`config`] | certificates and roles from files; flags, variables and the configuration file |
+//! | `self_repair` | replaces empty members, and the volumes of deleted Nodes |
 //! | [`path`], `log_level` | checks of paths and log levels |
 //! | [`version`] | the release and the commit of this build |
 //! | [`serve`] | runs all of it |
@@ -29,6 +30,7 @@ pub mod logging;
 mod metrics;
 pub mod path;
 mod security;
+mod self_repair;
 pub mod serve;
 mod threads;
 pub mod traces;

@@ -19,12 +19,11 @@ use crate::archive::Archiver;
 use crate::bridge::Bridge;
 use crate::config::{Config, Flags, Seed};
 use crate::error::Error;
-use crate::grpc;
-use crate::logging;
 use crate::metrics::MetricsServer;
 use crate::security::tls_peer_connector;
 use crate::traces::Exporter;
 use crate::version::COMMIT;
+use crate::{grpc, logging, self_repair};
 
 /// The timeout for transferring leadership and finishing in-flight proposals.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(12);
@@ -46,6 +45,8 @@ fn run_boxed(flags: Flags) -> BoxFuture<'static, Result<(), Error>> {
 }
 
 async fn run_replica(flags: Flags) -> Result<(), Error> {
+    let flags = flags.fill_from_file()?;
+    let has_self_repair = flags.has_self_repair();
     let config = Config::load(flags)?;
     logging::start(config.log_format, &config.log_level)?;
     for flag in &config.without_effect {
@@ -80,7 +81,8 @@ async fn run_replica(flags: Flags) -> Result<(), Error> {
     } else if !config.listen.is_loopback() {
         warn!(listen = %config.listen, "TLS is off: anyone who can reach this port has full access");
     }
-    let node = Node::start(node_config).await.map_err(|error| Error::Replica(error.to_string()))?;
+    let start = if has_self_repair { Node::start_with_self_repair } else { Node::start };
+    let node = start(node_config).await.map_err(|error| Error::Replica(error.to_string()))?;
     info!(replica = %name, listen = %config.listen, version = env!("CARGO_PKG_VERSION"), commit = COMMIT, "started");
     let (stop, mut stopping) = watch::channel(false);
     // An error means that the sender is gone, which also stops the server.
@@ -92,6 +94,8 @@ async fn run_replica(flags: Flags) -> Result<(), Error> {
     let archive = config.archive.map(|options| Archiver::spawn(node.clone(), options));
     let observed = MetricsServer { node: node.clone(), kubernetes, credentials, archive };
     let observed = tokio::spawn(serve_metrics(observed, metrics).boxed());
+    let repair_client = bridge.as_ref().map(Bridge::replica_client);
+    let repairing = has_self_repair.then(|| tokio::spawn(self_repair::run(node.clone(), repair_client).boxed()));
     let mut bridged = tokio::spawn(run_bridge(node.clone(), bridge));
     let seeding = tokio::spawn(seed_when_ready(node.clone(), name, config.seed).boxed());
     let ended = tokio::select! {
@@ -113,8 +117,8 @@ async fn run_replica(flags: Flags) -> Result<(), Error> {
     seeding.abort();
     bridged.abort();
     observed.abort();
-    if let Some(refreshed) = refreshed {
-        refreshed.abort();
+    for task in refreshed.into_iter().chain(repairing) {
+        task.abort();
     }
     if let Err(why) = ended {
         error!(why, "fatal error; stopping this replica");

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use holdfast_test_support::{LocalCluster, command, free_addresses, http_get, http_until, run};
+use holdfast_test_support::{LocalCluster, ROOT, command, free_addresses, http_get, http_until, run};
 
 /// How long a test waits for anything. Only a failing test waits this long.
 const PATIENCE: Duration = Duration::from_mins(1);
@@ -60,6 +60,40 @@ fn acknowledged_writes_survive_a_killed_leader_and_a_lost_directory() {
     assert_eq!(group.holdfast(&own).expect(0).out, before);
     let check = group.holdfast(&["check", "-o", "json"]).expect(0).json();
     assert_eq!(check["items"].as_array().map(Vec::len), Some(3), "{check}");
+}
+
+#[test]
+fn with_self_repair_a_replica_rejoins_from_an_empty_disk_and_from_that_of_a_replaced_member() {
+    let mut group = LocalCluster::start(3, &["--self-repair"]);
+    group.holdfast(&["apply", "-f", &format!("{ROOT}/deploy/examples")]).expect(0);
+    let before = group.holdfast(&["reservation", "list"]).expect(0).out;
+    let shelf = tempfile::tempdir().expect("a temporary directory");
+    let old_disk = shelf.path().join("disk");
+    let rejoin = |group: &mut LocalCluster, replica: usize| {
+        group.start_replica(replica);
+        let leader = group.leader();
+        group.replicas[leader].as_mut().expect("runs").line(|line| line.contains("replaced a member"));
+
+        let own = ["reservation", "list", "--endpoints", &group.endpoints[replica]];
+        assert_eq!(group.holdfast(&own).expect(0).out, before);
+        // A script that repeats this until it succeeds must end.
+        group.holdfast(&["member", "replace", LocalCluster::name(replica)]).expect(0);
+    };
+    let first = (group.leader() + 1) % 3;
+    let second = (group.leader() + 2) % 3;
+
+    group.kill(first);
+    std::fs::rename(group.data(first), &old_disk).expect("its data is there");
+    rejoin(&mut group, first);
+
+    group.kill(second);
+    std::fs::remove_dir_all(group.data(second)).expect("its data is there");
+    std::fs::rename(&old_disk, group.data(second)).expect("its data is there");
+    rejoin(&mut group, second);
+
+    let mut entries = group.data(second).read_dir().expect("a directory").flatten();
+    assert!(entries.any(|entry| entry.path().join("identity").exists()), "the old data is kept");
+    group.holdfast(&["check"]).expect(0);
 }
 
 #[test]

@@ -17,7 +17,8 @@ Flags override environment variables, which override the file.
 
 The first replica in --initial-members bootstraps the Raft cluster, and is safe to restart at any time.
 A replica that starts with an empty data directory after bootstrap does not join by itself: add it
-(holdfast member add NAME --address HOST:PORT) or replace its old member (holdfast member replace NAME).")]
+(holdfast member add NAME --address HOST:PORT) or replace its old member (holdfast member replace NAME),
+which a leader with --self-repair does by itself.")]
 pub struct Flags {
     /// Read options from this TOML file
     #[arg(long, env = "HOLDFAST_CONFIG", value_name = "FILE")]
@@ -37,6 +38,11 @@ pub struct Flags {
     /// apply to a new cluster, or while `rules-hold` is set. The chart and the manifests set 24h [default: 0s]
     #[arg(long, env = "HOLDFAST_ROLLBACK_WINDOW", value_name = "DURATION")]
     pub(super) rollback_window: Option<String>,
+    /// As the leader, replace a member that has come back empty, and with --kubernetes the volume of a replica whose
+    /// Node was deleted. At startup, set aside the data of a removed member. The chart and the manifests set it
+    #[arg(long, env = "HOLDFAST_SELF_REPAIR", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(value_name = "true|false")]
+    pub(super) self_repair: Option<bool>,
     /// Address to listen on, for clients and other replicas. `[::]` includes IPv4 [default: 127.0.0.1:7601]
     #[arg(long, env = "HOLDFAST_LISTEN", value_name = "HOST:PORT")]
     pub(super) listen: Option<String>,
@@ -217,6 +223,7 @@ impl Flags {
             snapshot_entries snapshot_log_bytes snapshot_keep_entries disk_watermark
             row_check archive archive_log archive_period archive_keep
             heartbeat election_min election_max file_check otlp_endpoint require_persistent_storage rollback_window
+            self_repair
         }
     }
 }

@@ -70,11 +70,7 @@ pub struct Config {
 impl Config {
     /// Reads the configuration file, if any, overrides it with variables and flags, and validates every value.
     pub fn load(flags: Flags) -> Result<Config, Error> {
-        let file = match &flags.config {
-            Some(path) => read_file(path)?,
-            None => Flags::default(),
-        };
-        flags.merge_with_file(file).into_config()
+        flags.fill_from_file()?.into_config()
     }
 }
 
@@ -134,6 +130,18 @@ fn parse_otlp_endpoint(text: &str) -> Result<String, BadCollector> {
 }
 
 impl Flags {
+    /// Fills the unset options from the configuration file, if there is one.
+    pub(crate) fn fill_from_file(mut self) -> Result<Flags, Error> {
+        match self.config.take() {
+            Some(path) => Ok(self.merge_with_file(read_file(&path)?)),
+            None => Ok(self),
+        }
+    }
+
+    pub(crate) fn has_self_repair(&self) -> bool {
+        self.self_repair.unwrap_or(false)
+    }
+
     fn into_config(self) -> Result<Config, Error> {
         let name = require_option("name", self.name.as_deref())?;
         let name = parse_option("name", name, member_name)?;

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use axum::http::StatusCode;
 use holdfast_bridge::report;
-use holdfast_raft::{Node, Phase, Role};
+use holdfast_raft::{Node, Phase, Role, Status};
 
 use crate::grpc::Kubernetes;
 
@@ -33,9 +33,12 @@ impl Readiness {
     pub async fn run_checks(node: &Node, kubernetes: Option<&Kubernetes>) -> Readiness {
         let read = node.read_index(Instant::now() + READ_INDEX_TIMEOUT).await;
         let status = node.status().await;
-        let outside = match status.phase {
+        let outside = match status.phase.clone() {
             Phase::Forming { why } | Phase::Outside { why } => Some(why),
-            Phase::Member => None,
+            // A ready replica lets the disruption budget evict another one, which needs this one's vote.
+            Phase::Member => {
+                is_replacing_voter(&status).then(|| "not yet a voter in place of its predecessor".to_owned())
+            }
         };
         let is_stale = status.staleness.is_none_or(|age| age >= STALENESS_MAX);
         let mut checks = vec![
@@ -77,6 +80,10 @@ impl Readiness {
         let names: Vec<&str> = self.checks.iter().map(|check| check.0).collect();
         (StatusCode::NOT_FOUND, format!("unknown check {name:?}; available checks: {}\n", names.join(", ")))
     }
+}
+
+fn is_replacing_voter(status: &Status) -> bool {
+    status.members.iter().any(|member| member.voter && member.id.name == status.name && member.id.node != status.node)
 }
 
 fn status_code(passes: bool) -> StatusCode {

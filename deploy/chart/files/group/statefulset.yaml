@@ -102,6 +102,9 @@ spec:
             # An upgrade can be rolled back for this long: see docs/operations/upgrade.md.
             - name: HOLDFAST_ROLLBACK_WINDOW
               value: 24h
+            # The leader replaces empty members and the volumes of deleted Nodes: see self-repair.yaml.
+            - name: HOLDFAST_SELF_REPAIR
+              value: "true"
           ports:
             - name: grpc
               containerPort: 7601
@@ -157,7 +160,7 @@ spec:
         - name: roles
           configMap:
             name: holdfast-roles
-  # A replica that loses its volume cannot rejoin by itself: run `holdfast member replace`.
+  # The volumes have the ledger, so they outlive the StatefulSet.
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Retain
     whenScaled: Retain

@@ -78,6 +78,12 @@ pub enum EventReason {
     PasswordUnavailable,
     /// An owner got other IPs than it had.
     Renumbered,
+    /// The leader has replaced a Raft member that came back empty.
+    MemberReplaced,
+    /// The leader has given a replica another volume.
+    VolumeReplaced,
+    /// The leader cannot give a replica another volume.
+    RepairBlocked,
 }
 
 /// The priority of an Event when the rate limit is reached.
@@ -95,8 +101,8 @@ impl EventReason {
     /// Whether its Events are of the type `Warning`.
     pub fn is_warning(self) -> bool {
         use EventReason::{
-            Accepted, AddressReleased, Allocated, InForce, Moved, NoLongerWaiting, Placed, Released, Reserved,
-            SpecRestored, StatusRestored,
+            Accepted, AddressReleased, Allocated, InForce, MemberReplaced, Moved, NoLongerWaiting, Placed, Released,
+            Reserved, SpecRestored, StatusRestored, VolumeReplaced,
         };
         !matches!(
             self,
@@ -104,6 +110,7 @@ impl EventReason {
                 | AddressReleased
                 | Allocated
                 | InForce
+                | MemberReplaced
                 | Moved
                 | NoLongerWaiting
                 | Placed
@@ -111,6 +118,7 @@ impl EventReason {
                 | Reserved
                 | SpecRestored
                 | StatusRestored
+                | VolumeReplaced
         )
     }
 

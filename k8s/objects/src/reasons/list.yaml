@@ -517,7 +517,7 @@ events:
   - reason: NodeMisconfigured
     type: Warning
     object: Node
-    meaning: A [node check](../cni-ipam.md#node-checks) fails, so the agent is not ready, or the egress gateway warns.
+    meaning: A [node check](../cni-ipam.md#node-checks) fails, the agent is rejected or cannot write its networks, or the egress gateway warns.
     remedy: The message names the remedy.
   - reason: CapacityClamped
     type: Warning
@@ -557,6 +557,19 @@ events:
     object: StatefulSet, Pod, IPAMClaim, Egress, Cilium policy
     meaning: The owner got other IPs than it had. The message has both.
     remedy: Update the firewall rules, or request the previous IPs. `holdfast explain IP` shows who has one now.
+  - reason: MemberReplaced
+    type: Normal
+    object: the replicas' StatefulSet
+    meaning: A replica came back without its data, and the leader has replaced its Raft member.
+  - reason: VolumeReplaced
+    type: Normal
+    object: the replicas' StatefulSet
+    meaning: A replica's Node or PVC was deleted, and the leader has given it another volume. The previous one is kept.
+  - reason: RepairBlocked
+    type: Warning
+    object: the replicas' StatefulSet
+    meaning: A replica needs another volume, but no Node is free or a request failed.
+    remedy: Add a Node that can run a replica, or correct what the message names.
   - reason: NotFullyApplied
     type: Warning
     object: BGPPolicy

@@ -38,6 +38,7 @@ mod reservations;
 mod restored;
 mod rights;
 mod roles;
+mod self_repair;
 mod shown_reservations;
 mod status_rate;
 mod templates;

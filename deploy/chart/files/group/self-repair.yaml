@@ -1,0 +1,111 @@
+# `cargo xtask generate` copies this from deploy/group/self-repair.yaml.
+# Lets the leader give a replica another volume after its Node was deleted: see docs/operations/members.md#self-repair.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: holdfast-self-repair
+rules:
+  - apiGroups: [""]
+    resources: [persistentvolumeclaims]
+    resourceNames: [data-holdfast-0, data-holdfast-1, data-holdfast-2, data-holdfast-3, data-holdfast-4]
+    verbs: [get, delete]
+  - apiGroups: [""]
+    resources: [pods]
+    resourceNames: [holdfast-0, holdfast-1, holdfast-2, holdfast-3, holdfast-4]
+    verbs: [delete]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: holdfast-self-repair
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: holdfast-self-repair
+subjects:
+  - kind: ServiceAccount
+    name: holdfast
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: holdfast-self-repair
+rules:
+  # A provisioner chooses the volumes' names, so the policy below limits the writes. With local storage, the chart
+  # grants `list` and `create` instead of `patch`. No volume is ever deleted.
+  - apiGroups: [""]
+    resources: [persistentvolumes]
+    verbs: [get, patch]
+  - apiGroups: [""]
+    resources: [nodes]
+    verbs: [get, list]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: holdfast-self-repair
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: holdfast-self-repair
+subjects:
+  - kind: ServiceAccount
+    name: holdfast
+---
+# The replicas may set the reclaim policy of their own volumes to Retain, and create volumes for their own PVCs in the
+# directory of the chart's local storage. A volume with any other path would give them the Node's files.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: self-repair.holdfast.dev
+spec:
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [""]
+        apiVersions: ["*"]
+        operations: [CREATE, UPDATE]
+        resources: [persistentvolumes]
+  matchConditions:
+    # Matches the ServiceAccount in any namespace.
+    - name: is-a-replica
+      expression: request.userInfo.username.matches('^system:serviceaccount:[^:]+:holdfast$')
+  variables:
+    # The chart sets storage.local.path here. No volume has an empty path.
+    - name: localPath
+      expression: "''"
+    - name: ownNamespace
+      expression: request.userInfo.username.split(':')[2]
+    - name: now
+      expression: dyn(object.spec)
+    - name: before
+      expression: dyn(oldObject.spec)
+  validations:
+    - expression: >-
+        has(object.spec.claimRef) && variables.now.claimRef['namespace'] == variables.ownNamespace
+        && object.spec.claimRef.name.matches('^data-holdfast-[0-9]+$')
+        && object.spec.persistentVolumeReclaimPolicy == 'Retain'
+      message: the replicas of Holdfast write only retained volumes of their own PVCs
+    - expression: >-
+        request.operation != 'CREATE' || (
+          object.metadata.name.startsWith(variables.ownNamespace + '-' + object.spec.claimRef.name + '-')
+          && (has(object.spec.hostPath) ? object.spec.hostPath.path : object.spec.local.path) == variables.localPath
+          && !has(object.spec.mountOptions) && !has(object.metadata.annotations))
+      message: the replicas of Holdfast create volumes only in the directory of their local storage
+    - expression: >-
+        request.operation != 'UPDATE' || (
+          variables.now.all(field, field == 'persistentVolumeReclaimPolicy'
+            || (field in variables.before && variables.now[field] == variables.before[field]))
+          && variables.before.all(field, field in variables.now)
+          && object.metadata.?labels == oldObject.metadata.?labels
+          && object.metadata.?annotations == oldObject.metadata.?annotations
+          && object.metadata.?finalizers == oldObject.metadata.?finalizers
+          && object.metadata.?ownerReferences == oldObject.metadata.?ownerReferences)
+      message: the replicas of Holdfast change only the reclaim policy of a volume
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: self-repair.holdfast.dev
+spec:
+  policyName: self-repair.holdfast.dev
+  validationActions: [Deny]
