@@ -3,6 +3,9 @@
 //! The ledger refuses a name that has been detached, so that a delayed Attach leaks no IP. An interface that is added
 //! again therefore gets a new name, which also protects it from a delayed Detach of the previous one.
 
+/// The beginning of the refusal of an agent whose Node name has the sandboxes of another machine.
+pub const NODE_NAME_TAKEN: &str = "another machine has Pods under the Node name";
+
 /// It has only characters of a container ID, so that an agent of an older release can still end the attachment.
 const READDED_INFIX: &str = ".again-";
 

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::extract::State;
@@ -11,6 +11,7 @@ use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::get;
 use holdfast_api::escape;
+use parking_lot::Mutex;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -26,7 +27,9 @@ use crate::journal::Journal;
 /// The agent's readiness and metrics.
 pub struct Health {
     /// Whether the controller accepted the last heartbeat.
-    pub has_session: AtomicBool,
+    has_session: AtomicBool,
+    /// When it last accepted one.
+    last_contact: Mutex<Option<Instant>>,
     pub not_ready_reason: watch::Sender<Option<String>>,
     pub gateway: Option<Arc<egress::State>>,
     journal: Arc<Journal>,
@@ -38,11 +41,19 @@ impl Health {
     pub fn new(journal: Arc<Journal>, gateway: Option<Arc<egress::State>>) -> Health {
         Health {
             has_session: AtomicBool::new(false),
+            last_contact: Mutex::default(),
             not_ready_reason: watch::Sender::new(Some("the agent is starting".to_owned())),
             gateway,
             journal,
             adds: Family::default(),
             add_seconds: Histogram::new(exponential_buckets(0.001, 2.0, 16)),
+        }
+    }
+
+    pub fn record_heartbeat(&self, is_accepted: bool) {
+        self.has_session.store(is_accepted, Ordering::Relaxed);
+        if is_accepted {
+            *self.last_contact.lock() = Some(Instant::now());
         }
     }
 
@@ -61,7 +72,8 @@ impl Health {
 
 async fn handle_readyz(State(health): State<Arc<Health>>) -> (StatusCode, String) {
     let trouble = health.not_ready_reason.borrow().clone();
-    match trouble.or_else(|| health.gateway.as_ref()?.not_ready_reason()) {
+    let last_contact = *health.last_contact.lock();
+    match trouble.or_else(|| health.gateway.as_ref()?.not_ready_reason(last_contact)) {
         Some(why) => (StatusCode::SERVICE_UNAVAILABLE, escape::line(why) + "\n"),
         None => (StatusCode::OK, "ok\n".to_owned()),
     }

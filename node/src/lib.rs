@@ -25,7 +25,7 @@ mod ipam;
 mod journal;
 mod netlink;
 
-pub use agent::{Options, cleanup, run};
+pub use agent::{Options, cleanup, remove_networks, run};
 pub use controller::Replicas;
 pub use egress::GatewayOptions;
 #[doc(hidden)]

@@ -83,6 +83,7 @@ impl Runtime {
             }
             let mut readings = self.state.readings();
             (readings.lease_end, readings.idle_until) = (session.fence().lease_end(), session.idle_until());
+            readings.latest_lease_end = readings.latest_lease_end.max(readings.lease_end).max(readings.idle_until);
         }
     }
 

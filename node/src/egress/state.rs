@@ -39,6 +39,8 @@ pub(super) struct Readings {
     pub lease_end: Option<Instant>,
     /// While the agent is idle, the time until which it is ready without a lease.
     pub idle_until: Option<Instant>,
+    /// The latest of those two times so far.
+    pub latest_lease_end: Option<Instant>,
     /// The error of the last attempt to open a session.
     pub refusal: Option<String>,
     /// The reason why this Node cannot host egress IPs.
@@ -97,10 +99,14 @@ impl State {
         self.connections.get_or_create(&[("step", step)]).inc_by(count);
     }
 
-    pub fn not_ready_reason(&self) -> Option<String> {
+    /// `last_contact` is the time of the last IPAM heartbeat that the controller accepted. A lease that has ended since
+    /// then has ended in an outage, through which an agent stays ready.
+    pub fn not_ready_reason(&self, last_contact: Option<Instant>) -> Option<String> {
         let has_pods = self.pods.borrow().is_some();
         let readings = self.readings();
-        let unleased = readings.lease_end.max(readings.idle_until).is_none_or(|end| end <= Instant::now()).then(|| {
+        let has_lease = readings.lease_end.max(readings.idle_until).is_some_and(|end| end > Instant::now());
+        let is_outage = last_contact.is_some() && last_contact < readings.latest_lease_end;
+        let unleased = (!has_lease && !is_outage).then(|| {
             format!(
                 "the Egress gateway has no lease: {}",
                 readings.refusal.as_deref().unwrap_or("no leader is reachable")

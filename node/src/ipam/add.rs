@@ -97,7 +97,7 @@ impl AddServer {
                         // Not even the first packet of a selected Pod may leave under another source.
                         if let Some(gateway) = &self.health.gateway {
                             let why = gateway
-                                .not_ready_reason()
+                                .not_ready_reason(None)
                                 .unwrap_or("the leader has not sent the Pod's IP yet".to_owned());
                             last = ControllerError::Pending(format!(
                                 "the Pod's Egress rules are not programmed yet: {why}"

@@ -1,9 +1,8 @@
 //! Installs and removes the CNI plugins and network configurations.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use holdfast_cni::Ipam;
 use serde_json::Value;
@@ -63,6 +62,7 @@ impl Installation {
         PLUGINS.iter().try_for_each(|name| {
             let from = self.plugins.join(name);
             files::write_atomically(&self.bin_dir.join(name), &fs::read(&from).map_err(with_path(&from))?, 0o755)
+                .map_err(add_permission_advice)
         })
     }
 
@@ -111,6 +111,14 @@ impl Installation {
 
     /// Reconciles the agent's networks with `wanted`, and preserves chained plugins, such as that of a service mesh.
     pub(super) fn install_networks(&self, wanted: &BTreeMap<String, Conflist>) -> io::Result<()> {
+        self.write_networks(wanted).map_err(add_permission_advice)
+    }
+
+    pub(crate) fn remove_networks(&self) -> io::Result<()> {
+        self.install_networks(&BTreeMap::new())
+    }
+
+    fn write_networks(&self, wanted: &BTreeMap<String, Conflist>) -> io::Result<()> {
         fs::create_dir_all(&self.conf_dir).map_err(with_path(&self.conf_dir))?;
         for (name, network) in wanted {
             let (installed, chained) = self.read_installed(name);
@@ -135,6 +143,15 @@ impl Installation {
         let mut foreign = list_foreign_networks(&self.conf_dir).into_iter().map(|(_, path)| path);
         foreign.find(|path| fs::read_to_string(path).is_ok_and(names_ours))
     }
+}
+
+/// Some installers, such as Kubespray, give the CNI directories to another user than root.
+fn add_permission_advice(error: io::Error) -> io::Error {
+    if error.kind() != io::ErrorKind::PermissionDenied {
+        return error;
+    }
+    let advice = "give the agent the capability DAC_OVERRIDE, or the directory to the agent's user";
+    io::Error::new(error.kind(), format!("{error}: {advice}"))
 }
 
 /// Null for a file that is missing or malformed.

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
+use holdfast_api::sandbox::NODE_NAME_TAKEN;
 use holdfast_cni::{Add, Record};
 use tokio::net::UnixDatagram;
 use tokio::time::{Instant, timeout};
@@ -29,6 +29,15 @@ enum SyncError {
     Node(Vec<String>),
 }
 
+/// The state that one pass leaves for the next.
+struct SyncMemory {
+    /// When the ledger's list is requested again.
+    list_due: Instant,
+    inspector: Inspector,
+    /// Why the networks could not be written. The next heartbeat reports it.
+    install_error: Option<String>,
+}
+
 /// The agent's side of its session. Passes run in sequence, so no list is older than a reported release.
 pub struct JournalSync {
     pub controller: Arc<Controller>,
@@ -40,46 +49,88 @@ pub struct JournalSync {
 impl JournalSync {
     /// Syncs with each heartbeat and after each DEL. Returns once the agent is uninstalled.
     pub async fn run(self, bell: UnixDatagram) {
-        let (mut list_due, mut inspector) = (Instant::now(), Inspector::default());
+        let mut memory = SyncMemory { list_due: Instant::now(), inspector: Inspector::default(), install_error: None };
+        let mut last_trouble = self.health.not_ready_reason.borrow().clone();
+        let mut was_ready = false;
+
         loop {
-            let result = self.sync_once(&mut list_due, &mut inspector).await;
-            let trouble = result.as_ref().err().map(ToString::to_string);
-            if self.health.not_ready_reason.send_replace(trouble.clone()) != trouble {
-                if let Some(why) = trouble { warn!(why, "not ready") } else { info!("ready") }
-            }
+            let result = self.sync_once(&mut memory).await;
             if result.is_ok() && self.installation.task == Task::Uninstall {
+                self.health.not_ready_reason.send_replace(None);
                 return info!("uninstalled");
             }
+
+            // A DaemonSet replaces all of its unready Pods at once. Without a leader, none of the new ones could start.
+            let is_outage = was_ready && matches!(result, Err(SyncError::Controller(ControllerError::Unreachable(_))));
+            let trouble = result.err().map(|error| error.to_string());
+            was_ready |= trouble.is_none();
+            self.health.not_ready_reason.send_replace(trouble.clone().filter(|_| !is_outage));
+
+            if trouble != last_trouble {
+                match &trouble {
+                    None => info!("ready"),
+                    Some(why) if is_outage => warn!(why, "lost contact with the controller; staying ready"),
+                    Some(why) => warn!(why, "not ready"),
+                }
+                last_trouble = trouble;
+            }
+
             drop(timeout(self.controller.heartbeat_interval(), bell.recv(&mut [0])).await);
             while bell.try_recv(&mut [0]).is_ok() {}
         }
     }
 
     /// A failed step blocks only the steps that depend on it.
-    async fn sync_once(&self, list_due: &mut Instant, inspector: &mut Inspector) -> Result<(), SyncError> {
+    async fn sync_once(&self, memory: &mut SyncMemory) -> Result<(), SyncError> {
         let files = self.controller.reload_credentials().and(self.journal.sync());
-        let (task, counts) = (self.installation.task, self.journal.counts());
+        let task = self.installation.task;
+        let Inspection { networks, problems } = self.inspect_node(&mut memory.inspector).await;
+
+        let to_report: Vec<String> = memory.install_error.iter().chain(&problems).cloned().collect();
+        let reported = self.sync_attachments(&mut memory.list_due, &to_report).await;
+
+        if let Some(networks) = networks.filter(|_| task == Task::Uninstall || self.is_node_managed(&reported)) {
+            let installed = self.installation.install_networks(&networks);
+            memory.install_error = installed.as_ref().err().map(ToString::to_string);
+            installed?;
+        }
+
+        // An outage must not hide a problem of the Node.
+        let checked = files.map_err(SyncError::from).and(if problems.is_empty() {
+            Ok(())
+        } else {
+            Err(SyncError::Node(problems))
+        });
+        if matches!(reported, Err(SyncError::Controller(ControllerError::Unreachable(_)))) {
+            return checked.and(reported);
+        }
+        reported?;
+
+        if task == Task::Uninstall {
+            self.finish_uninstall().await?;
+        }
+        checked
+    }
+
+    async fn inspect_node(&self, inspector: &mut Inspector) -> Inspection {
+        let counts = self.journal.counts();
         inspector.is_called |= counts.all + counts.adding > 0;
-        let Inspection { networks, problems } = match task {
+
+        match self.installation.task {
             Task::Leave => Inspection::default(),
             Task::Install => inspector.inspect(&self.installation).await,
             Task::Uninstall => {
                 let is_needed = self.installation.find_dependent_network(&[CONFLIST_SUFFIX]).is_some();
                 Inspection { networks: (!is_needed).then(BTreeMap::new), problems: Vec::new() }
             }
-        };
-        let reported = self.sync_attachments(list_due, &problems).await;
-        if let Some(networks) =
-            networks.filter(|_| task == Task::Uninstall || self.journal.directory.accepted().exists())
-        {
-            self.installation.install_networks(&networks)?;
         }
-        reported?;
-        if task == Task::Uninstall {
-            self.finish_uninstall().await?;
-        }
-        files?;
-        if problems.is_empty() { Ok(()) } else { Err(SyncError::Node(problems)) }
+    }
+
+    /// Whether this Node's Pods get their IPs from the controller. Where another machine has the Node's name, they
+    /// should wait for it, and not start with the IPs of another network.
+    fn is_node_managed(&self, reported: &Result<(), SyncError>) -> bool {
+        self.journal.directory.accepted().exists()
+            || matches!(reported, Err(SyncError::Controller(ControllerError::Refused(why))) if why.starts_with(NODE_NAME_TAKEN))
     }
 
     /// Ended attachments are reported only right after a heartbeat, so that an outage leaves the journal as it was.
@@ -118,7 +169,7 @@ impl JournalSync {
         problems: &[String],
     ) -> Result<Option<Vec<Record>>, SyncError> {
         let answer = self.controller.heartbeat(expected, problems).await;
-        self.health.has_session.store(answer.is_ok(), Ordering::Relaxed);
+        self.health.record_heartbeat(answer.is_ok());
         let directory = &self.journal.directory;
         match &answer {
             Ok(_) => files::write_atomically(&directory.accepted(), b"", 0o600)

@@ -26,8 +26,11 @@ pub fn parse_agent_id(agent: Option<&v1::AgentId>) -> Result<PutAgent, Invalid> 
 }
 
 pub fn sanitize_problems(request: &v1::HeartbeatRequest) -> Vec<String> {
-    let line = |text: &String| text.chars().filter(|it| !it.is_control()).take(PROBLEM_CHARS_MAX).collect();
-    request.problems.iter().take(PROBLEMS_MAX).map(line).collect()
+    request.problems.iter().take(PROBLEMS_MAX).map(|text| sanitize_problem(text)).collect()
+}
+
+pub fn sanitize_problem(text: &str) -> String {
+    text.chars().filter(|it| !it.is_control()).take(PROBLEM_CHARS_MAX).collect()
 }
 
 pub fn parse_attachment_id(agent: &PutAgent, id: &v1::SandboxId) -> Result<AttachmentId, Invalid> {

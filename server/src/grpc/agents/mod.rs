@@ -5,6 +5,7 @@ mod deleted_nodes;
 mod ipam_claims;
 mod last_seen;
 mod messages;
+mod reimage;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use holdfast_statemachine::set_aside::{AttachRetained, PodIdentity, SetAside};
 use holdfast_statemachine::{Action, Command, Ledger, Mode, Name, Rejection, Source, Waiting, rules};
 use tokio::time::timeout_at;
 use tonic::{Request, Response, Status};
+use tracing::info;
 
 use super::deadline::request_deadline;
 use super::kubernetes::Kubernetes;
@@ -198,26 +200,43 @@ impl AgentService {
         let PutAgent { node, machine, boot } = &call.agent;
         let recorded =
             self.node.read(|it| it.tables().agents().get(node).map(|row| (row.machine == *machine, row.boot == *boot)));
-        let put = Action::PutAgent(call.agent.clone());
-        let is_changed = recorded != Some((true, true));
-        if is_changed {
-            self.node.preview(&call.build_command(put.clone())).map_err(|rejection| rejection_status(&rejection))?;
-        }
+        let actions = if recorded == Some((true, true)) { Vec::new() } else { self.plan_registration(call)? };
+
         let silence = self.heartbeat_timeout();
-        if !self.last_seen.try_record_heartbeat(
-            call.term,
-            &call.agent,
-            recorded.map(|(_, same_boot)| same_boot),
-            silence,
-            Instant::now(),
-        ) {
+        let has_recorded_boot = recorded.map(|(_, same_boot)| same_boot);
+        if !self.last_seen.try_record_heartbeat(call.term, &call.agent, has_recorded_boot, silence, Instant::now()) {
             let seconds = silence.as_secs();
             let todo = "if this persists, give each machine a unique Node name";
             return Err(refused(&format!(
                 "another agent for Node {node} sent a heartbeat in the last {seconds} s: {todo}"
             )));
         }
-        if is_changed { self.propose_actions(call, [put]).await } else { Ok(()) }
+
+        if actions.len() > 1 {
+            info!(%node, "the Node has its previous firmware UUID and a new disk; accepting it as reimaged");
+        }
+        if actions.is_empty() { Ok(()) } else { self.propose_actions(call, actions).await }
+    }
+
+    /// The commands that record a new agent. A rejection becomes the Node's problem, because its Pods get no IPs.
+    fn plan_registration(&self, call: &AgentCall) -> Result<Vec<Action>, Status> {
+        let put = Action::PutAgent(call.agent.clone());
+        let refusal = match self.node.preview(&call.build_command(put.clone())) {
+            Ok(_) => return Ok(vec![put]),
+            Err(rejection @ Rejection::OtherAgent { .. }) => {
+                match self.node.read(|ledger| reimage::build_rejoin_actions(ledger, &call.agent)) {
+                    Ok(actions) => return Ok(actions),
+                    Err(unproven) => format!("{rejection}. It does not count as reimaged, because {unproven}"),
+                }
+            }
+            Err(rejection @ Rejection::OutOfService { .. }) => rejection.to_string(),
+            // The bridge may be a moment behind a new Node.
+            Err(rejection) => return Err(rejection_status(&rejection)),
+        };
+
+        let problem = messages::sanitize_problem(&format!("the agent is rejected: {refusal}"));
+        call.pods.node_problems.report(&call.agent.node, vec![problem], Instant::now());
+        Err(refused(&refusal))
     }
 
     /// The UID under which an earlier sandbox of the Pod is recorded on this Node: R21.10.

@@ -83,7 +83,8 @@ pub fn without_a_quorum_addresses_are_dropped_or_kept(lab: &mut Lab) {
     let silent = SystemTime::now();
     until("the lapse is counted", || lapses(lab, 2), |it| *it > lapsed);
     until("the addresses leave the link", || Node(2).egress_addresses(), Vec::is_empty);
-    until("the agent is not ready", || lab.agent(2).get("/readyz"), |it| it.starts_with("HTTP/1.1 503"));
+    let readiness = lab.agent(2).get("/readyz");
+    assert!(readiness.starts_with("HTTP/1.1 200"), "a rollout would stop all unready agents at once: {readiness}");
     let seconds = if soak() { 60 } else { 1 };
     for _ in 0..seconds {
         lab.observer.watch(200);

@@ -10,7 +10,7 @@ use holdfast_e2e::cluster::runtime::{
 };
 use holdfast_e2e::cluster::workloads::node;
 use holdfast_e2e::lan::Case;
-use holdfast_test_support::{binary, command, eventually, http_get, run, seed};
+use holdfast_test_support::{Process, binary, command, eventually, http_get, run, seed};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde_json::json;
@@ -23,6 +23,9 @@ pub const CASES: &[Case<Runtime>] = &[
     case!(async a_runtime_with_an_old_version_and_no_uid_is_served),
     case!(async a_sandbox_outlives_the_journal_and_ends_with_its_namespace),
     case!(async the_attachments_of_a_deleted_node_last_until_its_agent_is_silent),
+    case!(async a_reimaged_node_rejoins_only_with_its_firmware_uuid),
+    case!(async an_agent_stays_ready_through_an_outage_and_a_new_one_waits),
+    case!(async a_network_that_cannot_be_written_is_a_problem_of_the_node),
     case!(async kills_at_random_points),
     case!(mode_antrea_refuses_the_plugin),
 ];
@@ -149,6 +152,79 @@ fn a_node_has_one_agent(runtime: &Runtime) {
         println!("{}", start_agent(&binary(), &own.join(machine), GROUP, &[]).line(|line| line.contains(why)));
     }
     runtime.del(2, "lives");
+}
+
+/// Starts an agent on an empty disk, after a reboot, on a machine with this firmware UUID.
+fn start_reimaged_agent(runtime: &Runtime, uuid: &str) -> Process {
+    let files = runtime.files.path();
+    for directory in ["disk", "run"] {
+        std::fs::remove_dir_all(files.join(directory)).expect("removes");
+    }
+
+    let firmware = r#"mount -t tmpfs tmpfs /sys/class; mkdir -p /sys/class/dmi/id; echo "$0" > /sys/class/dmi/id/product_uuid; exec "$@""#;
+    let mut agent = Command::new("unshare");
+    agent.args(["--mount", "--propagation=slave", "sh", "-ec", firmware, uuid]).arg(binary());
+    agent.args(["agent", "--node-name=driven", "--endpoints", GROUP, "--metrics-listen", METRICS]);
+    Process::start(agent.arg("--agent-dir").arg(files.join("disk")).arg("--run-dir").arg(files.join("run")))
+}
+
+async fn a_reimaged_node_rejoins_only_with_its_firmware_uuid(runtime: &mut Runtime) {
+    const OURS: &str = "4C4C4544-0051-3010-8057-B4C04F4D3732";
+    let list_nodes = || run(command().args(["node", "list", "--endpoints", GROUP])).expect(0).out;
+    runtime.kill_agent();
+    runtime.agent = start_reimaged_agent(runtime, OURS);
+    runtime.agent.line(|line| line.ends_with(": ready"));
+    let address = runtime.add(4, "before").expect("there is room");
+    runtime.settles_at(&[("before", &address)]).await;
+    runtime.kill_agent();
+    run(Command::new("umount").arg(runtime.files.path().join("before"))).expect(0);
+
+    runtime.agent = start_reimaged_agent(runtime, "4c4c4544-0051-3010-8057-b4c04f4d3733");
+    let why = format!("and was {}", OURS.to_lowercase());
+    eventually("the list says why it is rejected", async || list_nodes().contains(&why).then_some(())).await;
+    runtime.settles_at(&[("before", &address)]).await;
+
+    runtime.kill_agent();
+    runtime.agent = start_reimaged_agent(runtime, OURS);
+    runtime.agent.line(|line| line.ends_with(": ready"));
+    runtime.settles_at(&[]).await;
+    assert!(!list_nodes().contains("rejected"));
+    assert_eq!(runtime.add(4, "after"), Ok(address));
+
+    runtime.del(4, "after");
+    runtime.settles_at(&[]).await;
+    runtime.kill_agent();
+    runtime.agent = ready_agent(&binary(), runtime.files.path());
+}
+
+async fn an_agent_stays_ready_through_an_outage_and_a_new_one_waits(runtime: &mut Runtime) {
+    runtime.replica.kill();
+    let has_noticed = async || http_get(METRICS, "/metrics").contains("holdfast_agent_session 0").then_some(());
+    eventually("the agent has no session", has_noticed).await;
+    runtime.agent.line(|line| line.contains("controller is unreachable"));
+    assert!(http_get(METRICS, "/readyz").starts_with("HTTP/1.1 200"));
+
+    runtime.restart_agent(&binary(), &["--metrics-listen", METRICS]).await;
+    runtime.agent.line(|line| line.contains("controller is unreachable"));
+    assert!(http_get(METRICS, "/readyz").starts_with("HTTP/1.1 503"));
+
+    runtime.restart_replica(&binary(), &["--kubernetes"]);
+    runtime.agent.line(|line| line.ends_with(": ready"));
+}
+
+async fn a_network_that_cannot_be_written_is_a_problem_of_the_node(runtime: &mut Runtime) {
+    let files = runtime.files.path().to_owned();
+    std::fs::write(files.join("file"), "").expect("writes");
+    let bin_dir = format!("--cni-bin-dir={}/bin", files.display());
+    let conf_dir = format!("--cni-conf-dir={}/file/net.d", files.display());
+
+    runtime.restart_agent(&binary(), &["--install", "--ignore-checks=directories", &bin_dir, &conf_dir]).await;
+
+    let is_listed =
+        async || run(command().args(["node", "list", "--endpoints", GROUP])).out.contains("file/net.d").then_some(());
+    eventually("the list shows the failure", is_listed).await;
+    runtime.kill_agent();
+    runtime.agent = ready_agent(&binary(), &files);
 }
 
 /// Each Pod is deleted by force after its ADD, so only its attachment keeps its address from others.
