@@ -18,6 +18,7 @@ use holdfast_statemachine::address;
 use ipnet::IpNet;
 use tracing::info;
 
+use crate::agent_removal::{DaemonSetName, Removal};
 use crate::commands::parse_object_name;
 use crate::failure::Failure;
 
@@ -72,6 +73,15 @@ pub struct AgentArgs {
     /// Remove the network configurations, and the plugins once the last attachment is gone; overrides --install
     #[arg(long, env = "HOLDFAST_UNINSTALL")]
     uninstall: bool,
+    /// The DaemonSet of this agent. A stopping agent reads it from the API server. If it is deleted, or has turned IPAM
+    /// or the gateway off, the agent removes the networks or the gateway's rules from this Node
+    #[arg(long, env = "HOLDFAST_DAEMONSET", value_name = "NAMESPACE/NAME")]
+    daemonset: Option<DaemonSetName>,
+    /// Policy for the outbound traffic of selected Pods after --daemonset has removed the gateway. pass: it leaves as that of any
+    /// other Pod; drop: the rules stay and drop it, until --cleanup or a reboot
+    #[arg(long, env = "HOLDFAST_EGRESS_AFTER_REMOVAL", value_name = "POLICY", default_value = "pass")]
+    #[arg(value_parser = ["pass", "drop"])]
+    egress_after_removal: String,
     /// Directory of *.conflist files to install and keep in sync
     #[arg(long, env = "HOLDFAST_NETWORKS", value_name = "DIR")]
     networks: Option<PathBuf>,
@@ -277,6 +287,12 @@ pub async fn run(args: AgentArgs) -> Result<(), Failure> {
         ignored_checks: args.ignore_checks,
     };
     info!(node, version = env!("CARGO_PKG_VERSION"), commit = holdfast_server::version::COMMIT, "started");
+    let may_remove_gateway = args.gateway.egress_gateway && args.egress_after_removal == "pass";
+    let removal = args.daemonset.map(|daemon_set| Removal {
+        daemon_set,
+        networks: (installation.task != Task::Leave).then(|| (installation.clone(), args.agent_dir.clone())),
+        gateway: may_remove_gateway.then(|| args.run_dir.clone()),
+    });
     let options = Options {
         node,
         replicas: Replicas { endpoints, access, token_file: args.token_file },
@@ -292,6 +308,9 @@ pub async fn run(args: AgentArgs) -> Result<(), Failure> {
         info!(signal, "stopping");
     };
     holdfast_node::run(options, Box::pin(stop)).await?;
+    if let Some(removal) = removal {
+        removal.clean_up_if_unwanted().await?;
+    }
     info!("stopped");
     Ok(())
 }

@@ -5,12 +5,14 @@
 //! | `commands` | the subcommands that call a running controller, `apply` of manifest files among them |
 //! | `dev` | three replicas in one process |
 //! | `agent` | the flags of the node agent |
+//! | `agent_removal` | cleans up a Node whose agent stops for good |
 //! | `command_line` | rules for all flags and variables, and tips for usage errors |
 //! | `help` | the top-level help, with subcommands grouped by task |
 //! | `plugin` | the binary as `kubectl holdfast` |
 //! | `failure` | errors and exit codes |
 
 mod agent;
+mod agent_removal;
 mod command_line;
 mod commands;
 mod dev;

@@ -1,9 +1,32 @@
-# The agents have no RBAC permissions. Their token only proves to the controller which Node they run on.
+# One token of an agent proves to the controller which Node it runs on. Another lets it read its DaemonSet.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: holdfast-agent
 automountServiceAccountToken: false
+---
+# A stopping agent checks whether it has a successor. If not, it removes its networks and rules from the Node.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: holdfast-agent
+rules:
+  - apiGroups: [apps]
+    resources: [daemonsets]
+    resourceNames: [holdfast-agent]
+    verbs: [get]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: holdfast-agent
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: holdfast-agent
+subjects:
+  - kind: ServiceAccount
+    name: holdfast-agent
 ---
 # Prometheus discovers the agents through this Service.
 apiVersion: v1
@@ -34,12 +57,13 @@ spec:
         app.kubernetes.io/name: holdfast-agent
     spec:
       serviceAccountName: holdfast-agent
-      automountServiceAccountToken: false
+      automountServiceAccountToken: true
       priorityClassName: system-node-critical
       hostNetwork: true
       # The service link variables provide the replicas' ClusterIPs.
       enableServiceLinks: true
-      terminationGracePeriodSeconds: 5
+      # A stopping agent waits up to 5 s for the API server, and may then clean up the Node.
+      terminationGracePeriodSeconds: 10
       nodeSelector:
         kubernetes.io/os: linux
       tolerations:
@@ -87,6 +111,8 @@ spec:
               value: "[::]:7681"
             - name: HOLDFAST_LOG_FORMAT
               value: json
+            - name: HOLDFAST_DAEMONSET
+              value: $(POD_NAMESPACE)/holdfast-agent
           ports:
             - name: metrics
               containerPort: 7681

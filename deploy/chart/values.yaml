@@ -2,6 +2,9 @@
 mode: standalone
 # Controller replicas: 1, 3 or 5. Changing this later does not change Raft membership: see docs/operations/members.md.
 replicas: 3
+# The leader replaces a replica that has lost its data, and moves one whose Node is deleted.
+# If false, it gets no rights for that. See docs/operations/members.md#self-repair.
+selfRepair: true
 # Upgrade even if that ends the Raft quorum. See docs/install.md#change-values.
 allowQuorumLoss: false
 image: docker.io/library/holdfast:0.4.0
@@ -56,6 +59,9 @@ agent:
   egressGateway: false
   # With egressGateway: only host the IPs, and let Cilium's egress gateway forward. Experimental. See docs/cilium.md.
   egressCilium: false
+  # Outbound traffic of selected Pods after the gateway is removed: `pass` lets it leave as that of any other Pod, and `drop`
+  # keeps dropping it. The running agents must have this value. See docs/install.md#uninstall.
+  egressAfterRemoval: pass
   # The interface on which the Nodes' own BGP daemon finds routed egress IPs, such as egress0. See docs/bgp.md.
   egressRouteLink: ""
   # Options of `holdfast agent` as environment variables, such as HOLDFAST_UNKNOWN_PODS: drop

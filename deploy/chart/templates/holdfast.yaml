@@ -48,6 +48,10 @@ The user's own ConfigMap can get one at any time, so only manageNetworks without
 {{- range $path, $_ := .Files.Glob "files/group/*.yaml" }}
   {{- $paths = append $paths $path }}
 {{- end }}
+{{- if not (dig "selfRepair" true $values.AsMap) }}
+  {{- $paths = without $paths "files/group/self-repair.yaml" }}
+  {{- $_ := set $values "options" (merge (dict) $values.options (dict "HOLDFAST_SELF_REPAIR" "false")) }}
+{{- end }}
 {{- if $values.certManager }}
   {{- $paths = append $paths "files/options/cert-manager/certificates.yaml" }}
 {{- end }}
@@ -61,6 +65,9 @@ The user's own ConfigMap can get one at any time, so only manageNetworks without
 {{- if $values.agent.egressCilium }}
   {{- if not $values.agent.egressGateway }}{{ fail "agent.egressCilium requires agent.egressGateway=true" }}{{ end }}
   {{- $_ := set $values.agent "options" (merge (dict) $values.agent.options (dict "HOLDFAST_EGRESS_CILIUM" "true")) }}
+{{- end }}
+{{- if eq (dig "egressAfterRemoval" "pass" $values.agent) "drop" }}
+  {{- $_ := set $values.agent "options" (merge (dict) $values.agent.options (dict "HOLDFAST_EGRESS_AFTER_REMOVAL" "drop")) }}
 {{- end }}
 {{- /* The values of the egress gateway's JSON patches, keyed by file and by patched field. */ -}}
 {{- $gateway := dict }}
@@ -83,7 +90,6 @@ The user's own ConfigMap can get one at any time, so only manageNetworks without
   {{- if ne $values.mode "standalone" }}
     {{- fail "agent.enabled requires mode=standalone: with mode=antrea, antrea-agent assigns Pod IPs" }}
   {{- end }}
-  {{- $paths = append $paths "files/agent/daemonset.yaml" }}
 {{- end }}
 
 {{- /* Helm creates the Namespace (--create-namespace). */ -}}
@@ -100,6 +106,7 @@ The user's own ConfigMap can get one at any time, so only manageNetworks without
   {{- end }}
 {{- end }}
 {{- $objects = concat $objects (include "holdfast.crdUpgrade" (dict "root" . "pod" $certs.spec.template.spec) | fromYamlArray) }}
+{{- $objects = concat $objects (include "holdfast.agentObjects" (dict "root" . "hostNetwork" $hostNetwork) | fromJsonArray) }}
 
 {{- $members := list }}
 {{- $endpoints := list }}
@@ -109,10 +116,6 @@ The user's own ConfigMap can get one at any time, so only manageNetworks without
   {{- $members = append $members (printf "holdfast-%d=%s:7601" $i $host) }}
   {{- $endpoints = append $endpoints (printf "%s:7601" $host) }}
   {{- $hosts = append $hosts (printf "%s=$(REPLICA_%d_SERVICE_HOST)" $host $i) }}
-  {{- if or $values.agent.enabled $hostNetwork }}
-    {{- $service := first (splitList "\n---\n" ($.Files.Get "files/agent/replica-services.yaml")) }}
-    {{- $objects = append $objects (fromYaml (replace "-0\n" (printf "-%d\n" $i) $service)) }}
-  {{- end }}
 {{- end }}
 
 {{- if and $values.agent.enabled (or $values.agent.networks $values.agent.manageNetworks) }}
@@ -129,7 +132,7 @@ The user's own ConfigMap can get one at any time, so only manageNetworks without
   {{- if has $object.kind (list "ServiceMonitor" "PrometheusRule") }}
     {{- $_ := merge $object.metadata.labels (default (dict) $values.prometheusLabels) }}
   {{- end }}
-  {{- if not (has $object.kind (list "ClusterRole" "ClusterRoleBinding" "PriorityClass")) }}
+  {{- if not (has $object.kind (list "ClusterRole" "ClusterRoleBinding" "PriorityClass" "ValidatingAdmissionPolicy" "ValidatingAdmissionPolicyBinding")) }}
     {{- $_ := set $object.metadata "namespace" $namespace }}
   {{- end }}
   {{- range $object.subjects }}
@@ -167,6 +170,10 @@ The user's own ConfigMap can get one at any time, so only manageNetworks without
     {{- range fromYamlArray ($.Files.Get "files/options/egress-gateway/role.yaml") }}
       {{- $_ := set $object "rules" (append $object.rules .value) }}
     {{- end }}
+  {{- else if and $isLocal (eq $object.kind "ClusterRole") (eq $object.metadata.name "holdfast-self-repair") }}
+    {{- $_ := set (first $object.rules) "verbs" (list "get" "list" "create") }}
+  {{- else if and $isLocal (eq $object.kind "ValidatingAdmissionPolicy") }}
+    {{- $_ := set (first $object.spec.variables) "expression" (toJson $localPath) }}
   {{- else if eq $object.kind "DaemonSet" }}
     {{- $pod := $object.spec.template.spec }}
     {{- $container := first $pod.containers }}

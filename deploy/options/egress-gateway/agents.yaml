@@ -8,7 +8,7 @@
 - op: add
   path: /spec/template/spec/containers/0/securityContext/capabilities/add
   value: [DAC_OVERRIDE, NET_ADMIN, NET_RAW]
-# A stopping agent takes up to 5 s to get a restart lease or to release its egress IPs.
+# A stopping agent takes up to 5 s more to get a restart lease or to release its egress IPs.
 - op: replace
   path: /spec/template/spec/terminationGracePeriodSeconds
-  value: 10
+  value: 20

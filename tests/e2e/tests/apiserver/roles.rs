@@ -27,6 +27,15 @@ const REACH: &[(&str, &str)] = &[
     ("get - nodes/proxy - node1", ""),
     ("create - pods holdfast -", ""),
     ("list - pods holdfast -", "holdfast"),
+    ("delete - pods holdfast holdfast-2", "holdfast"),
+    ("delete - pods holdfast holdfast-agent-x7k2p", ""),
+    ("delete - pods default holdfast-2", ""),
+    ("delete - persistentvolumeclaims holdfast data-holdfast-2", "holdfast"),
+    ("delete - persistentvolumeclaims holdfast another", ""),
+    ("create - persistentvolumeclaims holdfast -", ""),
+    ("patch - persistentvolumes - any", "holdfast"),
+    ("create - persistentvolumes - -", ""),
+    ("delete - persistentvolumes - any", ""),
     ("create batch jobs holdfast -", ""),
     ("get apps statefulsets holdfast holdfast", "viewer operator admin holdfast"),
     ("patch apps statefulsets holdfast holdfast", ""),
@@ -98,7 +107,14 @@ async fn each_role_reaches_what_it_needs_and_no_agent_or_other_key() {
     let of_kind = |kind: &'static str| objects.iter().filter(move |object| object["kind"] == kind);
     let roles = of_kind("ClusterRole").chain(of_kind("Role")).filter_map(|role| role["metadata"]["name"].as_str());
     let roles: Vec<&str> = roles.filter(|name| *name != "holdfast-bgp").collect();
-    assert_eq!(roles, ["holdfast", "holdfast-admin", "holdfast-certs", "holdfast-operator", "holdfast-viewer"]);
+    let cluster_roles = ["holdfast", "holdfast-self-repair"];
+    let of_namespace =
+        ["admin", "agent", "certs", "operator", "self-repair", "viewer"].map(|it| format!("holdfast-{it}"));
+    assert_eq!(roles[..2], cluster_roles);
+    assert_eq!(roles[2..], of_namespace);
+    let of_agents = of_kind("Role").find(|role| role["metadata"]["name"] == "holdfast-agent").expect("is there");
+    let own_daemon_set = json!({"apiGroups": ["apps"], "resources": ["daemonsets"], "resourceNames": ["holdfast-agent"], "verbs": ["get"]});
+    assert_eq!(of_agents["rules"], json!([own_daemon_set]));
 
     // The CA's key is read only on the Nodes of the replicas.
     let pod = |kind| {
