@@ -20,12 +20,14 @@ const DNS: &str = "system:dns";
 pub const NODES: [usize; 3] = [1, 2, 3];
 /// A fourth Node, which a test may start in the place of another.
 pub const SPARE: usize = 4;
+/// The highest number of a Node.
+pub const NODE_MAX: usize = 6;
 
 /// A running cluster.
 pub struct Cluster {
     control_plane: ControlPlane,
     /// `None` for a Node without power.
-    nodes: [Option<Child>; SPARE],
+    nodes: [Option<Child>; NODE_MAX],
     /// The logs and the kubeconfigs. Nodes see it as `/run/cluster`.
     pub directory: PathBuf,
     _scheduler: Server,
@@ -53,7 +55,7 @@ impl Cluster {
     }
 
     fn start_control_plane(directory: PathBuf, api_server: &str) -> Cluster {
-        let names: Vec<String> = (1..=SPARE).map(|number| format!("system:node:node{number}")).collect();
+        let names: Vec<String> = (1..=NODE_MAX).map(|number| format!("system:node:node{number}")).collect();
         let mut users = vec![(SCHEDULER, ""), ("system:kube-proxy", ""), (DNS, "system:masters")];
         users.extend(names.iter().map(|name| (name.as_str(), "system:nodes")));
         // Pods recognise the API server by this certificate.
@@ -112,7 +114,7 @@ impl Cluster {
 
     /// The Nodes that have power.
     pub fn powered(&self) -> Vec<usize> {
-        (1..=SPARE).filter(|number| self.nodes[number - 1].is_some()).collect()
+        (1..=NODE_MAX).filter(|number| self.nodes[number - 1].is_some()).collect()
     }
 
     fn start_nodes(&mut self) {
@@ -150,6 +152,18 @@ impl Cluster {
         node.wait().expect("it can be waited for");
     }
 
+    /// Empties the disk of a Node that has no power.
+    #[track_caller]
+    pub fn wipe_disk(&self, number: usize) {
+        assert!(self.nodes[number - 1].is_none(), "node{number} has power");
+        let disk = self.directory.join(format!("node{number}/disk"));
+        // Its processes may still be exiting.
+        run(Command::new("bash")
+            .args(["-c", r#"for _ in $(seq 100); do rm -rf "$0" && exit; sleep 0.1; done; exit 1"#])
+            .arg(disk))
+        .expect(0);
+    }
+
     /// Runs a script as root on a Node.
     #[track_caller]
     pub fn on(&self, number: usize, script: &str) -> Ran {
@@ -180,7 +194,7 @@ impl Cluster {
 
     /// Adds an empty volume on a Node's disk.
     #[track_caller]
-    fn add_volume(&self, number: usize) {
+    pub fn add_volume(&self, number: usize) {
         let name = format!("volume-{:08x}", rand::random::<u32>());
         let on_node = format!("node{number}/disk/volumes/{name}");
         std::fs::create_dir_all(self.directory.join(on_node)).expect("a directory for the volume");

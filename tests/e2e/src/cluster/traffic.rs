@@ -109,7 +109,7 @@ impl Flow {
 }
 
 /// Only the Pod's own network namespace can bind its IP.
-fn bind_in_pod(cluster: &Cluster, pod: IpAddr) -> UdpSocket {
+pub fn bind_in_pod(cluster: &Cluster, pod: IpAddr) -> UdpSocket {
     let namespaces = cluster.pod_namespaces();
     let search = thread::spawn(move || {
         namespaces.iter().find_map(|namespace| {

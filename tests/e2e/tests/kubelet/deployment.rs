@@ -19,7 +19,7 @@ use crate::restore;
 use crate::wait::eventually;
 
 /// Where an agent installs the example's network.
-const NETWORK: &str = "/etc/cni/net.d/00-pods.holdfast.conflist";
+pub const NETWORK: &str = "/etc/cni/net.d/00-pods.holdfast.conflist";
 
 /// A cluster into which the manual's commands have installed Holdfast.
 pub struct Installed(Replicas);
@@ -86,7 +86,7 @@ pub const CASES: &[Case<Installed>] = &[
     case!(async restore::from_one_survivor),
     case!(async restore::from_a_large_file_that_is_older_than_a_pod),
     case!(async restore::from_the_archive),
-    case!(async the_documented_steps_replace_a_lost_node),
+    case!(async deleting_a_dead_node_moves_its_replica),
     case!(async pods_have_kept_their_addresses),
     // This removes what the other cases need.
     case!(async holdfast_is_uninstalled_and_helm_4_installs_it_again),
@@ -200,9 +200,9 @@ async fn a_deleted_pod_comes_back_as_the_same_member(replicas: &Replicas) {
     assert_eq!(ids().await, before);
 }
 
-async fn the_documented_steps_replace_a_lost_node(replicas: &mut Replicas) {
+async fn deleting_a_dead_node_moves_its_replica(replicas: &mut Replicas) {
     let before = status(replicas).await;
-    assert_eq!(replicas.node_of("holdfast-2"), 3, "the manual names both");
+    assert_eq!(replicas.node_of("holdfast-2"), 3);
     replicas.cluster.cut_power(3);
     replicas.cluster.power_on(SPARE);
     let cluster = &replicas.cluster;
@@ -210,11 +210,12 @@ async fn the_documented_steps_replace_a_lost_node(replicas: &mut Replicas) {
     cluster.kube("wait --for=condition=Ready --timeout=120s node/node4");
     let has_network = async || (cluster.on(SPARE, &format!("test -e {NETWORK}")).code == 0).then_some(());
     eventually("its agent has installed the network", has_network).await;
-    let checkout = chart();
-    std::fs::write(checkout.path().join("steps"), documented("Replace a Node")).expect("writes");
-    println!("{}", cluster.shell(checkout.path(), "timeout 240 bash -euo pipefail steps").expect(0).out);
-    // Kubernetes would delete these after a minute.
-    cluster.kube("delete pods --all-namespaces --field-selector=spec.nodeName=node3 --force");
+    cluster.kube("delete node node3");
+    let has_moved = async || {
+        let node = replicas.kubectl(&["get", "pod", "holdfast-2", "--output=jsonpath={.spec.nodeName}"]).out;
+        (node == "node4").then_some(())
+    };
+    eventually("the replica is on the spare Node", has_moved).await;
     replicas.all_ready();
     assert_eq!(replicas.node_of("holdfast-2"), SPARE);
     let after = status(replicas).await;

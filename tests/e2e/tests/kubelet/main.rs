@@ -4,11 +4,13 @@ mod cni;
 mod deployment;
 mod egress;
 mod ipv6;
+mod leaving;
 mod load;
 mod multus;
 mod node_checks;
 mod pods;
 mod readme;
+mod replacement;
 mod restore;
 mod virtual_machines;
 mod wait;
@@ -22,6 +24,9 @@ fn main() -> ExitCode {
         Suite::new("pods", pods::CASES),
         Suite::new("deployment", deployment::CASES),
         Suite::new("readme", readme::CASES),
+        Suite::new("replacement", replacement::WITH_LOCAL_STORAGE),
+        Suite::new("replacement_with_class", replacement::WITH_STORAGE_CLASS),
+        Suite::new("leaving", leaving::CASES),
         Suite::new("cni", cni::CASES),
         Suite::new("ipv6", ipv6::CASES),
     ])
