@@ -35,7 +35,7 @@ These are in every revision, because `helm rollback` fails on an object that exi
   {{- $isEquivalent := eq "holdfast" (dig "metadata" "labels" "app.kubernetes.io/name" "" $live) }}
   {{- $isNeeded := or $values.agent.enabled $.hostNetwork }}
   {{- if or (not $isForeign) (and $isNeeded (not $isEquivalent)) }}
-    {{- $_ := set $object.metadata "annotations" (dict "helm.sh/resource-policy" "keep") }}
+    {{- $_ := set $object.metadata "annotations" (merge (dict "helm.sh/resource-policy" "keep") (default (dict) $object.metadata.annotations)) }}
     {{- $objects = append $objects $object }}
   {{- end }}
 {{- end }}

@@ -15,6 +15,7 @@ mod plan;
 mod tests;
 mod volume;
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
@@ -30,6 +31,8 @@ use crate::events;
 
 /// How long one replica's repair may delay that of another.
 const TURN: Duration = Duration::from_mins(5);
+/// A member that does not answer for this long is reported, because it blocks every drain of a replica's Node.
+const OUTAGE_MAX: Duration = Duration::from_mins(5);
 /// The interval at which a lasting obstacle is reported again. The API server forgets an Event after an hour.
 const REPEAT_INTERVAL: Duration = Duration::from_mins(30);
 
@@ -40,6 +43,8 @@ pub struct VolumeRepair {
     objects: ReplicaObjects,
     /// The member whose repair has begun, and when.
     current: Option<(String, Instant)>,
+    /// The time since which each member has not answered.
+    unreachable_since: BTreeMap<String, Instant>,
     /// The obstacles that were reported lately, and when.
     obstacles: Vec<(String, Instant)>,
 }
@@ -47,7 +52,13 @@ pub struct VolumeRepair {
 impl VolumeRepair {
     /// Makes no request yet.
     pub fn new(client: Client) -> VolumeRepair {
-        VolumeRepair { objects: ReplicaObjects::new(client.clone()), client, current: None, obstacles: Vec::new() }
+        VolumeRepair {
+            objects: ReplicaObjects::new(client.clone()),
+            client,
+            current: None,
+            unreachable_since: BTreeMap::new(),
+            obstacles: Vec::new(),
+        }
     }
 
     /// Takes at most one step, for one of the members that do not answer. Without such members, it makes no request.
@@ -61,8 +72,10 @@ impl VolumeRepair {
         Box::pin(async move {
             self.current.take_if(|(member, since)| !unreachable.contains(member) || since.elapsed() > TURN);
             self.obstacles.retain(|(_, at)| !unreachable.is_empty() && at.elapsed() < REPEAT_INTERVAL);
+            self.unreachable_since.retain(|member, _| unreachable.contains(member));
 
             for member in unreachable {
+                self.unreachable_since.entry(member.clone()).or_insert_with(Instant::now);
                 if self.current.as_ref().is_none_or(|(current, _)| current == member) {
                     self.repair_member(member, is_leader).await;
                 }
@@ -116,7 +129,10 @@ impl VolumeRepair {
     ) -> Result<Option<String>, RequestError> {
         let replica = Box::pin(self.objects.read_replica(pod)).await?;
         let step = decide_next_step(&replica);
-        let Some(note) = describe_step(&replica, &step) else { return Ok(None) };
+        let Some(note) = describe_step(&replica, &step) else {
+            let since = self.unreachable_since.get(&replica.pod.name_any());
+            return Ok(since.is_some_and(|it| it.elapsed() > OUTAGE_MAX).then(|| describe_outage(&replica.pod)));
+        };
         if step == Step::WaitForFreeNode {
             return Ok(Some(note));
         }
@@ -157,6 +173,20 @@ impl VolumeRepair {
             warn!(%error, note, "failed to record an Event");
         }
     }
+}
+
+fn describe_outage(pod: &Pod) -> String {
+    let status = pod.status.clone().unwrap_or_default();
+    let containers = status.container_statuses.into_iter().flatten();
+    let waiting = containers.filter_map(|it| it.state?.waiting?.reason);
+    let unmet = status.conditions.into_iter().flatten().filter(|it| it.status == "False").filter_map(|it| it.message);
+    let reason = waiting.chain(unmet).chain(status.phase).next().unwrap_or_default();
+
+    format!(
+        "{} has not answered for {} minutes ({reason}): if its volume is lost, delete its PVC and its Pod",
+        pod.name_any(),
+        OUTAGE_MAX.as_secs() / 60
+    )
 }
 
 fn describe_step(replica: &Replica, step: &Step) -> Option<String> {

@@ -66,7 +66,9 @@ impl ReplicaObjects {
             && self.is_node_deleted(pin).await?
         {
             replica.is_node_deleted = true;
-            replica.free_node = self.find_free_node(&replica.pod, &local_volumes).await?;
+            if replica.latest_local.is_some() {
+                replica.free_node = self.find_free_node(&replica.pod, &local_volumes).await?;
+            }
         }
         Ok(replica)
     }

@@ -8,23 +8,28 @@ use kube::ResourceExt;
 
 use super::volume::HOSTNAME_LABEL;
 
+const ARCHITECTURE_LABEL: &str = "kubernetes.io/arch";
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 
 /// The hostname of a Node that can run the Pod. `taken` has the names or hostnames of the other replicas' Nodes.
 ///
-/// A zone without a replica comes first, and then the newest Node, which a rolling replacement reaches last.
+/// An architecture on which the image is known to run comes first, then a zone without a replica, and then the newest
+/// Node, which a rolling replacement reaches last.
 pub(super) fn choose_free_node(nodes: &[Node], pod: &PodSpec, taken: &BTreeSet<String>) -> Option<String> {
     let hostname = |node: &Node| node.labels().get(HOSTNAME_LABEL).cloned();
     let zone = |node: &Node| node.labels().get(ZONE_LABEL).cloned();
+    let architecture = |node: &Node| node.labels().get(ARCHITECTURE_LABEL).cloned();
     let is_taken =
         |node: &&Node| taken.contains(&node.name_any()) || hostname(node).is_some_and(|it| taken.contains(&it));
 
     let taken_zones: BTreeSet<Option<String>> = nodes.iter().filter(is_taken).map(zone).collect();
+    let known_architectures: BTreeSet<Option<String>> = nodes.iter().filter(is_taken).map(architecture).collect();
     let free = nodes.iter().filter(|node| !is_taken(node) && is_schedulable(node) && admits_pod(node, pod));
     let ranked = free.filter_map(|node| {
-        Some((taken_zones.contains(&zone(node)), Reverse(node.creation_timestamp()), hostname(node)?))
+        let is_foreign = !known_architectures.contains(&architecture(node));
+        Some((is_foreign, taken_zones.contains(&zone(node)), Reverse(node.creation_timestamp()), hostname(node)?))
     });
-    ranked.min().map(|(_, _, hostname)| hostname)
+    ranked.min().map(|(.., hostname)| hostname)
 }
 
 fn is_schedulable(node: &Node) -> bool {

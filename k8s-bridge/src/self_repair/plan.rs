@@ -21,7 +21,7 @@ pub(super) struct Replica {
     pub(super) is_node_deleted: bool,
     /// With local storage, the claim's latest volume.
     pub(super) latest_local: Option<LocalVolume>,
-    /// The hostname of a Node that could run the replica. It is looked up only if the volume's Node is deleted.
+    /// The hostname of a Node that could run the replica. It is looked up only if a local volume's Node is deleted.
     pub(super) free_node: Option<String>,
 }
 
@@ -29,7 +29,7 @@ pub(super) struct Replica {
 pub(super) enum Step {
     /// The replica has a usable volume, or Kubernetes is about to act.
     Wait,
-    /// The replica needs another Node, and there is none. Its claim stays, in case the deleted Node returns.
+    /// The replica needs a local volume on another Node, and there is none.
     WaitForFreeNode,
     CreateVolume(Box<PersistentVolume>),
     /// Sets the reclaim policy to `Retain`. The machine may still have the data, which a provisioner would delete.
@@ -58,11 +58,13 @@ pub(super) fn decide_next_step(replica: &Replica) -> Step {
 /// A claim is given up only if its volume's Node is deleted. A Node that is not Ready or cordoned may come back.
 fn decide_for_bound_claim(replica: &Replica, claim: &PersistentVolumeClaim) -> Step {
     let Some(volume) = replica.volume.as_ref().filter(|_| replica.is_node_deleted) else { return Step::Wait };
-    let Some(free_node) = &replica.free_node else { return Step::WaitForFreeNode };
 
-    match &replica.latest_local {
-        Some(latest) if latest.claim_uid().is_some() => {
-            Step::CreateVolume(Box::new(latest.build_successor(claim, free_node)))
+    // A provisioned volume does not wait for a free Node: an autoscaler adds one only for an unbound claim, and a Node
+    // that returns under its name may lack the volume.
+    match (&replica.latest_local, &replica.free_node) {
+        (Some(_), None) => Step::WaitForFreeNode,
+        (Some(latest), Some(node)) if latest.claim_uid().is_some() => {
+            Step::CreateVolume(Box::new(latest.build_successor(claim, node)))
         }
         _ if !is_retained(volume) => Step::RetainVolume,
         _ => Step::DeleteClaim,

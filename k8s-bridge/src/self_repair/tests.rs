@@ -5,6 +5,7 @@ use kube::ResourceExt;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use super::describe_outage;
 use super::placement::choose_free_node;
 use super::plan::{Replica, Step, decide_next_step};
 use super::volume::{HOSTNAME_LABEL, LocalVolume, find_node_pin};
@@ -79,11 +80,31 @@ fn a_provisioned_volume_is_retained_before_its_claim_is_deleted() {
 }
 
 #[test]
-fn nothing_changes_while_the_node_exists_or_no_other_is_free() {
+fn nothing_changes_while_the_node_exists() {
     for build in [|| stranded("Delete"), || stranded("Retain"), || with_local(&[(FIRST, "present")])] {
-        let replica = build();
-        assert_eq!(decide_next_step(&Replica { is_node_deleted: false, ..replica.clone() }), Step::Wait);
-        assert_eq!(decide_next_step(&Replica { free_node: None, ..replica }), Step::WaitForFreeNode);
+        assert_eq!(decide_next_step(&Replica { is_node_deleted: false, ..build() }), Step::Wait);
+    }
+}
+
+#[test]
+fn only_a_local_volume_waits_for_a_free_node() {
+    assert_eq!(decide_next_step(&Replica { free_node: None, ..stranded("Retain") }), Step::DeleteClaim);
+    let local = Replica { free_node: None, ..with_local(&[(FIRST, "present")]) };
+    assert_eq!(decide_next_step(&local), Step::WaitForFreeNode);
+}
+
+#[test]
+fn a_lasting_outage_names_the_reason_of_the_pod() {
+    let waiting = json!([{"name": "holdfast", "image": "", "imageID": "", "ready": false, "restartCount": 0,
+        "state": {"waiting": {"reason": "ImagePullBackOff"}}}]);
+    let unscheduled = json!([{"type": "PodScheduled", "status": "False", "message": "0/2 nodes are available"}]);
+    for (status, expected) in [
+        (json!({"containerStatuses": waiting}), "ImagePullBackOff"),
+        (json!({"conditions": unscheduled}), "0/2 nodes are available"),
+        (json!({"phase": "Running"}), "Running"),
+    ] {
+        let note = describe_outage(&parse(json!({"metadata": {"name": "holdfast-1"}, "status": status})));
+        assert!(note.contains("holdfast-1") && note.contains(expected), "{note}");
     }
 }
 
@@ -176,4 +197,19 @@ fn a_free_node_admits_the_pod_and_is_in_a_free_zone_or_new() {
             assert_eq!(chosen.as_deref(), expected, "{pod}");
         }
     }
+}
+
+#[test]
+fn a_node_of_another_architecture_is_the_last_choice() {
+    let mut nodes = [("taken", 1), ("same", 2), ("other", 3)].map(|(name, day)| node(name, "a", day, &json!({})));
+    for (node, architecture) in nodes.iter_mut().zip(["amd64", "amd64", "arm64"]) {
+        node.labels_mut().insert("kubernetes.io/arch".to_owned(), architecture.to_owned());
+    }
+
+    let choose = |taken: &[&str]| {
+        let taken = taken.iter().map(ToString::to_string).collect();
+        choose_free_node(&nodes, &parse(json!({"containers": []})), &taken)
+    };
+    assert_eq!(choose(&["taken"]).as_deref(), Some("same"));
+    assert_eq!(choose(&["taken", "same"]).as_deref(), Some("other"));
 }

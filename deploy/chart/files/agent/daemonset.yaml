@@ -1,9 +1,14 @@
 # `cargo xtask generate` copies this from deploy/agent/daemonset.yaml.
 # One token of an agent proves to the controller which Node it runs on. Another lets it read its DaemonSet.
+# It needs that one after the DaemonSet was pruned, so GitOps tools keep this and the next two objects.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: holdfast-agent
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false
+    argocd.argoproj.io/compare-options: IgnoreExtraneous
+    kustomize.toolkit.fluxcd.io/prune: disabled
 automountServiceAccountToken: false
 ---
 # A stopping agent checks whether it has a successor. If not, it removes its networks and rules from the Node.
@@ -11,6 +16,10 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: holdfast-agent
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false
+    argocd.argoproj.io/compare-options: IgnoreExtraneous
+    kustomize.toolkit.fluxcd.io/prune: disabled
 rules:
   - apiGroups: [apps]
     resources: [daemonsets]
@@ -21,6 +30,10 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: holdfast-agent
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false
+    argocd.argoproj.io/compare-options: IgnoreExtraneous
+    kustomize.toolkit.fluxcd.io/prune: disabled
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role

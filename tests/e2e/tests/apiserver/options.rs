@@ -104,7 +104,10 @@ fn by_helm(namespace: &str, values: &[&str]) -> BTreeMap<(String, String), Value
     let has_agents = made.keys().any(|(kind, _)| kind == "DaemonSet");
     made.retain(|(_, name), object| {
         let is_lasting = name == "holdfast-agent" || name.starts_with("replica-");
-        if is_lasting {
+        if is_lasting && let Some(annotations) = object["metadata"]["annotations"].as_object_mut() {
+            annotations.remove("helm.sh/resource-policy");
+        }
+        if is_lasting && object["metadata"]["annotations"] == json!({}) {
             object["metadata"].as_object_mut().expect("a map").remove("annotations");
         }
         has_agents || !is_lasting

@@ -18,13 +18,16 @@ const EGRESS_IP: [u8; 4] = [10, 88, 200, 10];
 const BOTH_FEATURES: &str = "--set agent.enabled=true,agent.ipam=true,agent.egressGateway=true \
     --set-file 'agent.networks.00-pods\\.conflist=deploy/agent/example/10-pods.conflist'";
 
+/// The tests' chart sets a lease, which is an error without the gateway.
+const NO_GATEWAY: &str = "--set storage.local.enabled=true,options.HOLDFAST_EGRESS_LEASE=null";
+
 /// Revision 1 has no agents. Each case ends with a cluster that has none.
 pub struct Controller(Cluster);
 
 impl Fixture for Controller {
     fn start(directory: PathBuf) -> Controller {
         let cluster = Cluster::without_nodes(directory).with_ordinary_nodes();
-        helm(&cluster, "install holdfast deploy/chart --create-namespace --wait --set storage.local.enabled=true");
+        helm(&cluster, &format!("install holdfast deploy/chart --create-namespace --wait {NO_GATEWAY}"));
         Controller(cluster)
     }
 }
@@ -127,7 +130,10 @@ async fn only_the_removal_of_a_feature_cleans_it_up(Controller(cluster): &Contro
     wait_for_agents(cluster);
     traffic.expect_no_loss();
 
-    helm(cluster, "upgrade holdfast deploy/chart --wait --reuse-values --set agent.egressGateway=false");
+    helm(
+        cluster,
+        &format!("upgrade holdfast deploy/chart --wait {BOTH_FEATURES} {NO_GATEWAY},agent.egressGateway=false"),
+    );
     wait_for_agents(cluster);
     assert_eq!(count_leftovers(cluster), (3, 0));
     assert!(selected.iter().all(|ip| reaches_outside(cluster, *ip)));
