@@ -177,7 +177,7 @@ async fn one_command_reinstalls_over_the_moved_volumes(LocalStorage(replicas): &
     let script = format!(
         "kubectl delete namespace holdfast --timeout=180s
          '{}' install holdfast deploy/chart -n holdfast --create-namespace --wait \\
-             --set storage.local.enabled=true,hostNetwork=true",
+             --set storage.local.enabled=true,hostNetwork=true,options.HOLDFAST_EGRESS_LEASE=null",
         tool(HELMS[1]).display()
     );
     replicas.cluster.shell(chart().path(), &script).expect(0);
