@@ -1,4 +1,5 @@
-//! Finds the addresses of a restored ledger whose owners the API server does not have, or has under another UID.
+//! Finds the addresses whose owners the API server does not have, or has under another UID, after a restore of the
+//! ledger or of etcd.
 //!
 //! A restore of the objects may follow that of the ledger, in any order. So these addresses are set aside instead of
 //! released. That is safe even if the owner exists after all, because it gets them back.
@@ -8,7 +9,7 @@ use std::net::IpAddr;
 
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::{CiliumPolicy, Kind};
-use holdfast_statemachine::command::{ReleaseReservation, Retention, StatefulSetId};
+use holdfast_statemachine::command::{ReleaseReservation, Reserve, ReserveSpec, Retention, StatefulSetId};
 use holdfast_statemachine::owner_kind::{EgressOwner, POLICY_PREFIX, ReservationOwner};
 use holdfast_statemachine::row::{EgressItemRow, GrantRow, Holder};
 use holdfast_statemachine::set_aside::{ADDRESSES_MAX, RETURN_PERIOD, SetAside};
@@ -118,6 +119,28 @@ impl AbsentOwners<'_> {
         }
 
         to_actions(&items).into_iter().chain(releases.into_iter().map(Action::ReleaseReservation)).collect()
+    }
+
+    /// The commands for the StatefulSets and IPAMClaims that have no object at all. One with another UID inherits its
+    /// reservation. Pods are left to the deletion checks, because agents record new ones during the list.
+    pub fn plan_for_vanished_reservations(&self) -> Vec<Action> {
+        let mut actions = Vec::new();
+        for (id, row) in self.ledger.tables().reservations().iter() {
+            let key = Key::stateful_set(id);
+            let has_vanished = self.cache.uid(&key).is_none() && self.is_absent(&key, &row.uid);
+            let Some(spec) = &row.spec else { continue };
+            if row.source != Source::Kubernetes || !has_vanished {
+                continue;
+            }
+
+            // Outside adoption, a declared reservation takes its addresses back at once, and a waiter takes freed
+            // ones. So it is deleted first, with a retention that holds them until they are set aside.
+            let spec = ReserveSpec { when_deleted: Retention::After(RETURN_PERIOD), ..ReserveSpec::clone(spec) };
+            actions.push(Action::Reserve(Reserve { id: id.clone(), uid: row.uid.clone(), spec }));
+            actions.push(Action::ReleaseReservation(ReleaseReservation { id: id.clone(), uid: row.uid.clone() }));
+            actions.extend(to_actions(&self.list_for_reservation(id)));
+        }
+        actions
     }
 
     /// The current addresses of a reservation, except those of ordinals whose Pods still exist.

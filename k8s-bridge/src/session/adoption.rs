@@ -124,6 +124,14 @@ impl Adoption {
         Ok(())
     }
 
+    /// Sets aside the addresses of the owners that a restore of etcd has removed, because they are likely to return.
+    pub async fn set_aside_after_etcd_restore(&self) -> Result<(), Deposed> {
+        self.wait_for_optional_kinds().await;
+
+        self.set_aside_for_absent(|absent| absent.plan_for_egresses()).await?;
+        self.set_aside_for_absent(|absent| absent.plan_for_vanished_reservations()).await
+    }
+
     /// Proposes the commands that set aside the addresses of absent owners.
     async fn set_aside_for_absent(&self, plan: impl FnOnce(AbsentOwners<'_>) -> Vec<Action>) -> Result<(), Deposed> {
         for action in self.ledger.read(|ledger| plan(AbsentOwners { ledger, cache: &self.objects.cache })) {

@@ -26,6 +26,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::etcd_restore::RestoreDetector;
 use crate::diagnostics::report::Report;
 use crate::events::micro_time;
 
@@ -53,6 +54,7 @@ pub struct GroupLease {
     other: Mutex<Option<(String, Instant)>>,
     /// The deadline for sending writes. `None` while this Raft cluster does not hold the Lease.
     writes_until: watch::Sender<Option<Instant>>,
+    restores: Arc<RestoreDetector>,
 }
 
 impl GroupLease {
@@ -66,7 +68,13 @@ impl GroupLease {
             replica: format!("{host}, Namespace {}", client.default_namespace()),
             other: Mutex::default(),
             writes_until: watch::Sender::new(None),
+            restores: Arc::default(),
         }
+    }
+
+    /// Reports the versions of the Lease, and the requests of [`guard`](Self::guard), to this detector.
+    pub(super) fn with_restore_detector(self, restores: Arc<RestoreDetector>) -> GroupLease {
+        GroupLease { restores, ..self }
     }
 
     /// Acquires the Lease unless it is already held. The inner error is the other Raft cluster that holds it.
@@ -119,6 +127,7 @@ impl GroupLease {
         let service = tower::service_fn(move |request: Request<Body>| {
             let (lease, client) = (lease.clone(), inner.clone());
             async move {
+                lease.restores.record_request(request.uri());
                 if *request.method() != Method::GET {
                     lease.wait_until_writable().await?;
                 }
@@ -145,6 +154,8 @@ impl GroupLease {
             // Taken before the request, so that a candidate's expiry timer starts later than ours.
             let requested_at = Instant::now();
             let found = or_absent::<Lease, _>(self.leases.get(NAME).await, &(), NAME)?.unwrap_or_default();
+            self.restores.record_lease_read(found.metadata.resource_version.as_deref());
+
             let holder = Holder::from_lease(&found);
             if let Some(holder) = &holder
                 && holder.cluster != self.cluster
@@ -205,7 +216,11 @@ impl GroupLease {
     /// is needed for this name alone. A POST would need it for all names.
     async fn put(&self, lease: &Lease) -> Result<(), kube::Error> {
         let params = PostParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PostParams::default() };
-        self.leases.replace(NAME, &params, lease).await.map(drop)
+        let watched = self.restores.watched_version();
+        let written = self.leases.replace(NAME, &params, lease).await?;
+
+        self.restores.record_lease_write(written.metadata.resource_version.as_deref(), watched);
+        Ok(())
     }
 }
 

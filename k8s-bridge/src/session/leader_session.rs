@@ -18,6 +18,7 @@ use tracing::error;
 
 use super::adoption::Adoption;
 use super::ended::SessionEnd;
+use super::etcd_restore::RestoreDetector;
 use super::lane_session::{InitialList, LaneSession, wait_for_lists};
 use super::options::Options;
 use crate::antrea::Antrea;
@@ -49,6 +50,7 @@ impl LeaderSession {
         options: &Options,
         report: Arc<Report>,
         pods: &PodView,
+        restores: &RestoreDetector,
     ) -> SessionEnd {
         let (recorder, events) = Recorder::new(report.clone());
         let reader = ledger.clone();
@@ -93,6 +95,18 @@ impl LeaderSession {
                 return SessionEnd::Deposed;
             }
         }
+
+        // This precedes the lanes, which would free the IPs of the missing owners.
+        if restores.has_unprotected_owners() && session.ledger.returns_addresses() {
+            if !wait_for_lists(lists.clone()).await {
+                return SessionEnd::Failed;
+            }
+            if adoption.set_aside_after_etcd_restore().await.is_err() {
+                return SessionEnd::Deposed;
+            }
+        }
+        restores.mark_owners_protected();
+
         tasks.spawn(session.run_reservation_writer(&lists));
         tasks.spawn(session.build_services().run());
         if options.mode == Mode::Standalone {

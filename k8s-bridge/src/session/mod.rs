@@ -4,11 +4,12 @@
 //! |---|---|
 //! | `options` | the bridge's configuration |
 //! | `group_lease` | the Lease that excludes other Holdfast installations |
+//! | `etcd_restore` | detects a restore of etcd by that Lease |
 //! | `prerequisites` | checks the mode's prerequisites |
 //! | `await_prerequisites` | waits for them, or fails if adoption has never run |
 //! | `claims`, `optional_kinds` | collect existing allocations from Kubernetes objects |
 //! | `restored` | compares them with a restored ledger |
-//! | `absent_owners` | sets aside the addresses of a restored ledger whose owners are missing |
+//! | `absent_owners` | sets aside the addresses whose owners are missing after a restore of the ledger or of etcd |
 //! | `waiting_pools` | finds what blocks the claimed ranges of a restored ledger |
 //! | `adoption` | imports the claims, on the first start and after a restore |
 //! | `lane_session` | runs one lane for one term |
@@ -24,6 +25,7 @@ mod adoption;
 mod await_prerequisites;
 mod claims;
 mod ended;
+mod etcd_restore;
 pub mod group_lease;
 mod lane_session;
 mod leader_session;

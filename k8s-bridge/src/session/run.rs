@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use kube::Client;
-use tracing::{error, info};
+use tracing::{error, info, warn};
 
 use super::await_prerequisites::{wait_until_met, wait_until_unmet};
 use super::ended::SessionEnd;
+use super::etcd_restore::RestoreDetector;
 use super::group_lease::GroupLease;
 use super::leader_session::LeaderSession;
 use super::options::Options;
@@ -56,6 +57,7 @@ async fn run_sessions(
     pods: Arc<PodView>,
 ) -> Unfit {
     let mut leads = ledger.leads();
+    let restores = Arc::<RestoreDetector>::default();
     loop {
         let term = *leads.borrow_and_update();
         let (Some(term), Some(cluster)) = (term, ledger.cluster()) else {
@@ -66,7 +68,7 @@ async fn run_sessions(
             continue;
         };
         let client = term_client(&client, ledger.clone(), term);
-        let lease = Arc::new(GroupLease::new(&client, &cluster));
+        let lease = Arc::new(GroupLease::new(&client, &cluster).with_restore_detector(restores.clone()));
         let session = async {
             if let Err(unfit) = wait_until_met(&ledger, &client, &lease, options.mode, &report).await {
                 return SessionEnd::Unfit(unfit);
@@ -74,8 +76,15 @@ async fn run_sessions(
             // The ledger may have changed a lot until now. The session follows it from here on.
             let term_ledger = TermLedger::new(ledger.clone(), term, &cluster);
             let client_of_holder = lease.guard(&client);
+            restores.begin_session();
             tokio::select! {
-                ended = LeaderSession::run(term_ledger, client_of_holder, &options, report.clone(), &pods) => ended,
+                ended = LeaderSession::run(term_ledger, client_of_holder, &options, report.clone(), &pods, &restores) => ended,
+                // All watches belong to the session, so the next one lists everything again.
+                evidence = restores.wait_for_restore() => {
+                    warn!(%evidence, "listing all Kubernetes objects again");
+                    report.failed(&evidence);
+                    SessionEnd::Failed
+                }
                 // Another session begins in the same term, and waits until the cause is gone.
                 unfit = wait_until_unmet(&client, options.mode, options.recheck_period, &report) => {
                     error!(%unfit, "the cluster no longer meets the mode's prerequisites");

@@ -301,11 +301,17 @@ impl ControlPlane {
     /// objects have their previous versions, new versions are higher than any before, and no watch can resume.
     pub fn restore_etcd(&self) {
         let before = self.etcd_revision();
-        self.restart_etcd("etcd-copy", "etcd");
+        self.restore_etcd_without_bump();
         while self.etcd_revision() <= before {
             self.ask_etcd("kv/put", &json!({"key": "YnVtcA=="}));
         }
         self.compact_etcd();
+    }
+
+    /// Replaces all objects by the copy, as a plain `etcdutl snapshot restore` does: earlier versions are used again.
+    /// An API server that keeps running then has a stale cache.
+    pub fn restore_etcd_without_bump(&self) {
+        self.restart_etcd("etcd-copy", "etcd");
     }
 
     /// Copies a directory of etcd's data over another one while etcd is stopped.

@@ -12,6 +12,7 @@ mod container;
 mod definitions;
 mod duplicates;
 mod egresses;
+mod etcd_restore;
 mod failover;
 mod first_start;
 mod forwarder;
