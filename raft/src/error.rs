@@ -21,11 +21,20 @@ fn recovery_advice(name: &str) -> String {
     )
 }
 
+/// The remedy if an error is about permissions, and otherwise nothing.
+fn permission_advice(error: &std::io::Error) -> &'static str {
+    if error.kind() == std::io::ErrorKind::PermissionDenied {
+        ": the replica's user must own the data directory and all files in it, as after `chown -R USER DIR`"
+    } else {
+        ""
+    }
+}
+
 /// Why a replica cannot start, or must stop.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A file or directory of the replica could not be read or written.
-    #[error("{what} {}: {source}", path.display())]
+    #[error("{what} {}: {source}{}", path.display(), permission_advice(source))]
     Io {
         /// The operation that failed, such as `read`.
         what: &'static str,

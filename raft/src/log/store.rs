@@ -50,6 +50,17 @@ pub struct LogStore {
     telemetry: Arc<Telemetry>,
 }
 
+/// Only an error about the log's bytes is damage. raft-log keeps the kind of an error that the system reports.
+fn classify_open_error(dir: &Path, error: io::Error) -> Error {
+    use io::ErrorKind::{InvalidData, InvalidInput, Other, UnexpectedEof};
+    match error.kind() {
+        InvalidData | InvalidInput | Other | UnexpectedEof => {
+            Error::Damaged { path: dir.to_owned(), offset: 0, why: error.to_string() }
+        }
+        _ => Error::io("open", dir)(error),
+    }
+}
+
 impl LogStore {
     /// Opens the log, or creates an empty one. A last record that a crash cut short is dropped. Any other damage is an
     /// error that names the file and the place in it.
@@ -69,11 +80,7 @@ impl LogStore {
         // openraft sends one append at a time. Waiting for more would only delay that one.
         config.wal.flush_batch_wait = Some(Duration::ZERO);
         check_log(dir)?;
-        let log = RaftLog::open(Arc::new(config)).map_err(|error| Error::Damaged {
-            path: dir.to_owned(),
-            offset: 0,
-            why: error.to_string(),
-        })?;
+        let log = RaftLog::open(Arc::new(config)).map_err(|error| classify_open_error(dir, error))?;
         let appended = Arc::new(AtomicU64::new(log.on_disk_size()));
         let (dir, used) = (dir.to_owned(), used.to_owned());
         let log = Arc::new(RwLock::new(log));

@@ -42,6 +42,8 @@ impl SnapshotDir {
             if path.extension().is_some_and(|extension| extension == PART_EXTENSION || extension == "new") {
                 std::fs::remove_file(&path).map_err(Error::io("remove", &path))?;
             } else if found.is_none() && path.extension().is_some_and(|extension| extension == COMPLETE_EXTENSION) {
+                // A file that cannot be opened, as for lack of permission, is not known to be corrupt.
+                std::fs::File::open(&path).map_err(Error::io("open", &path))?;
                 match verify_snapshot(&path, &format!("the snapshot {}", path.display())) {
                     Ok(meta) => found = Some((meta, SnapshotFile { path })),
                     Err(newer) if newer.needs_newer_build() => return Err(newer),

@@ -88,7 +88,7 @@ fn list_names(directory: &Path) -> io::Result<Vec<String>> {
     directory.read_dir()?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
 }
 
-fn is_replica_file(name: &str) -> bool {
+pub(super) fn is_replica_file(name: &str) -> bool {
     let name = name.strip_suffix(".new").unwrap_or(name);
     REPLICA_FILES.split(' ').chain([LOCK, STAGING]).any(|it| it == name)
         || [REPLACED_PREFIX, "ledger.bad-"].iter().any(|it| name.starts_with(it))

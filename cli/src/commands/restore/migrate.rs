@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use holdfast_raft::{FirstFormat, Summary};
 
-use super::{DEFAULT_RAISE, DataDir, parse_address};
+use super::{DEFAULT_RAISE, DataDir, OwnerGuard, parse_address};
 use crate::commands::output::{eprint_line, print_lines};
 use crate::failure::Failure;
 
@@ -22,6 +22,7 @@ pub struct MigrateArgs {
 
 /// Runs `migrate`.
 pub async fn migrate(args: MigrateArgs) -> Result<(), Failure> {
+    let _owner = OwnerGuard(&args.data_dir);
     let original = FirstFormat::open(&args.data_dir)?;
     let data_dir = DataDir::lock(&args.data_dir)?;
     let staging = data_dir.prepare_staging()?;

@@ -6,10 +6,12 @@
 //! | `kubernetes` | runs them in the volumes of a StatefulSet, and brings all its replicas back |
 //! | `migrate` | `holdfast migrate`, which does the same with a data directory of format 0 |
 //! | `data_dir` | sets a replica's data aside |
+//! | `owner` | keeps the owner of a data directory in which root restores |
 
 mod data_dir;
 mod kubernetes;
 mod migrate;
+mod owner;
 
 use std::path::{Path, PathBuf};
 
@@ -26,6 +28,7 @@ use crate::failure::Failure;
 pub use data_dir::DataDir;
 use kubernetes::{Plan, Target};
 pub use migrate::{MigrateArgs, migrate};
+pub use owner::OwnerGuard;
 
 /// The default of `--raise`.
 const DEFAULT_RAISE: u64 = 1_000_000_000;
@@ -128,6 +131,8 @@ pub async fn recover(args: RecoverArgs) -> Result<(), Failure> {
         let args = vec!["recover".into(), "--force-new-group".into(), format!("--raise={}", first_member.raise)];
         return target.restore(Plan { first_member: survivor, args, input: None }).await;
     };
+
+    let _owner = OwnerGuard(data_dir);
     let remains = match from {
         Some(file) => Remains::from_snapshot(&file, data_dir, name, first_member.address.clone())?,
         None => Remains::open(data_dir, first_member.address.clone())?,
@@ -143,6 +148,8 @@ pub async fn recover(args: RecoverArgs) -> Result<(), Failure> {
 pub async fn restore(args: RestoreArgs) -> Result<(), Failure> {
     args.target.check_flags()?;
     args.first_member.check_storage()?;
+
+    let _owner = args.first_member.data_dir.as_deref().map(OwnerGuard);
     match &args.first_member.data_dir {
         None => args.target.restore(build_pod_plan(&args)?).await,
         Some(data_dir) if args.replace => {
