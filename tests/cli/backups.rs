@@ -1,10 +1,15 @@
 //! Backups through pipes and links, output that nobody reads, and the advice for a lost log.
 
 use std::fs;
-use std::os::unix::fs::{FileTypeExt, PermissionsExt, symlink};
+use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, symlink};
+use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::process::{Command, Stdio};
 
-use holdfast_test_support::{LocalCluster, Process, Ran, command, run};
+use holdfast_statemachine::codec::{self, Kind};
+use holdfast_statemachine::rules::NEWEST;
+use holdfast_statemachine::snapshot::SnapshotInfo;
+use holdfast_test_support::{LocalCluster, Process, Ran, binary, command, command_of, run};
 
 #[test]
 fn a_backup_arrives_where_it_is_sent_or_the_command_fails() {
@@ -67,7 +72,7 @@ fn the_advice_for_a_missing_log_keeps_the_data_of_an_only_member() {
     assert!(group.holdfast(&["settings", "get"]).expect(0).out.contains("spread"));
 }
 
-fn restore(file: &std::path::Path, data_dir: &std::path::Path, name: &str) -> Ran {
+fn restore(file: &Path, data_dir: &Path, name: &str) -> Ran {
     run(command().args(["snapshot", "restore", "--replace", "--name", name]).arg(file).arg("--data-dir").arg(data_dir))
 }
 
@@ -137,4 +142,138 @@ fn if_all_replicas_were_restored_the_first_to_start_serves() {
     }
     assert!(group.holdfast(&["settings", "get"]).expect(0).out.contains("spread"));
     watch.line(|line| line.contains("as by a restore"));
+}
+
+/// Replaces the header of a snapshot file, and corrects the checksums.
+fn rewrite_header(snapshot: &[u8], change: impl FnOnce(&[u8]) -> Vec<u8>) -> Vec<u8> {
+    const MAGIC_BYTES: usize = 12;
+    const BLOCK_HEADER_BYTES: usize = 9;
+    const TRAILER_BYTES: usize = codec::HEADER_BYTES + 24;
+    let make_block = |tag: u8, payload: &[u8]| {
+        let start = [&[tag][..], &u32::try_from(payload.len()).expect("is short").to_le_bytes()].concat();
+        let checksum = crc32fast::hash(&[&start, payload].concat());
+        [&start[..], &checksum.to_le_bytes(), payload].concat()
+    };
+
+    let blocks = &snapshot[MAGIC_BYTES + BLOCK_HEADER_BYTES..];
+    let (header, rest) = blocks.split_at(codec::frame_bytes(blocks).expect("has a header"));
+    let records = &rest[..rest.len() - TRAILER_BYTES - BLOCK_HEADER_BYTES];
+    let trailer = &rest[rest.len() - TRAILER_BYTES..];
+    let (count, _): (u64, u128) = codec::decode(Kind::SnapshotTrailer, trailer).expect("is a trailer");
+
+    let body = [&snapshot[..MAGIC_BYTES], &make_block(b'H', &change(header)), records].concat();
+    let trailer = codec::encode(Kind::SnapshotTrailer, &(count, xxhash_rust::xxh3::xxh3_128(&body))).expect("encodes");
+    [body, make_block(b'T', &trailer)].concat()
+}
+
+#[test]
+fn a_snapshot_of_a_later_release_is_saved_if_its_checksums_are_right() {
+    let group = LocalCluster::start(1, &[]);
+    let directory = tempfile::tempdir().expect("a directory");
+    let backup = directory.path().join("backup");
+    group.holdfast(&["settings", "set", "--policy", "spread"]).expect(0);
+
+    // An idle replica sends its newest snapshot again, so that file stands in for a later release's.
+    let save_changed = |change: &dyn Fn(&[u8]) -> Vec<u8>| loop {
+        let find_newest =
+            || group.data(0).join("snapshots").read_dir().expect("reads").flatten().map(|it| it.path()).max();
+        group.holdfast(&["settings", "set", "--default-capacity", "9"]).expect(0);
+        group.holdfast(&["snapshot", "take"]).expect(0);
+        let file = find_newest().expect("a snapshot");
+        let changed = change(&fs::read(&file).expect("reads"));
+        fs::write(&file, &changed).expect("writes");
+
+        drop(fs::remove_file(&backup));
+        let saved = group.holdfast(&["snapshot", "save", backup.to_str().expect("text"), "-o", "json"]);
+        if find_newest() == Some(file) {
+            assert_eq!(fs::read(&backup).ok(), (saved.code == 0).then_some(changed));
+            break saved;
+        }
+    };
+    let raise_version = |snapshot: &[u8]| {
+        rewrite_header(snapshot, |header| {
+            let mut info: SnapshotInfo = codec::decode(Kind::SnapshotHeader, header).expect("is a header");
+            info.meta.rules = NEWEST + 1;
+            codec::encode(Kind::SnapshotHeader, &info).expect("encodes")
+        })
+    };
+
+    let saved = save_changed(&raise_version).expect(0);
+    assert!(saved.err.contains("its contents were not inspected"), "{saved:#?}");
+    assert_eq!(saved.json()["rules"], NEWEST + 1);
+    assert!(restore(&backup, &directory.path().join("data"), "a").expect(1).err.contains("run a newer build"));
+
+    let raise_format = |header: &[u8]| {
+        let start = [&[header[0], header[1] + 1][..], &header[2..6]].concat();
+        let payload = &header[codec::HEADER_BYTES..];
+        [&start[..], &crc32fast::hash(&[&start, payload].concat()).to_le_bytes(), payload].concat()
+    };
+    let saved = save_changed(&|snapshot| rewrite_header(snapshot, raise_format)).expect(0);
+    assert_eq!(saved.json()["bytes"], backup.metadata().expect("is kept").len());
+
+    let truncate = |snapshot: &[u8]| raise_version(snapshot)[..snapshot.len() - 1].to_vec();
+    assert!(save_changed(&truncate).expect(1).err.contains("truncated"));
+}
+
+/// The user of the replicas in the image.
+const REPLICA_USER: u32 = 65_532;
+
+/// Gives a data directory to the replicas' user. Only root can, so other users keep it.
+fn give_to_replica_user(data: &Path) -> Option<u32> {
+    let is_root = data.metadata().expect("exists").uid() == 0;
+    is_root.then(|| {
+        run(Command::new("chown").args(["-R", &format!("{REPLICA_USER}:{REPLICA_USER}")]).arg(data)).expect(0);
+        REPLICA_USER
+    })
+}
+
+#[test]
+fn a_file_without_permission_is_not_called_damaged() {
+    let mut group = LocalCluster::start(1, &[]);
+    let data = group.data(0);
+    group.holdfast(&["settings", "set", "--policy", "spread"]).expect(0);
+    group.holdfast(&["snapshot", "take"]).expect(0);
+    group.kill(0);
+
+    // Root ignores permissions, and another user may not reach the binary where it is.
+    let user = give_to_replica_user(&data);
+    let program = data.with_file_name("holdfast");
+    fs::hard_link(binary(), &program).or_else(|_| fs::copy(binary(), &program).map(drop)).expect("copies");
+    fs::set_permissions(data.with_file_name(""), fs::Permissions::from_mode(0o755)).expect("changes");
+
+    let list_files = || run(Command::new("find").arg(&data)).expect(0).out;
+    let files = list_files();
+    let is_unread = |file: &&str| ["bootstrap-version", "log-used", "layout-1"].iter().any(|it| file.ends_with(it));
+    for file in files.lines().skip(1).filter(|file| !is_unread(file)) {
+        // sled replaces some of its files at each start.
+        let Ok(permissions) = fs::metadata(file).map(|found| found.permissions()) else { continue };
+        fs::set_permissions(file, fs::Permissions::from_mode(0o000)).expect("changes");
+        let mut serve = command_of(&program);
+        serve.args(["serve", "--name=a", "--listen", &group.endpoints[0], "--data-dir"]).arg(&data);
+        if let Some(user) = user {
+            serve.uid(user).gid(user);
+        }
+
+        let said =
+            Process::start(&mut serve).line(|line| line.contains("Permission denied") || line.contains("started"));
+        assert!(!said.contains("damaged") && !said.contains("corrupt"), "{file}: {said}");
+        fs::set_permissions(file, permissions).expect("it is still there");
+    }
+    assert!(!list_files().contains(".bad"));
+}
+
+#[test]
+fn a_restore_by_root_keeps_the_owner_of_the_data_directory() {
+    let mut group = LocalCluster::start(1, &[]);
+    let data = group.data(0);
+    let backup = data.with_file_name("backup");
+    group.holdfast(&["snapshot", "save", backup.to_str().expect("text")]).expect(0);
+    group.kill(0);
+    let Some(user) = give_to_replica_user(&data) else { return };
+    let list_foreign = || run(Command::new("find").arg(&data).args(["!", "-uid", &user.to_string()])).expect(0).out;
+
+    run(command().args(["recover", "--force-new-group", "--data-dir"]).arg(&data)).expect(0);
+    assert_eq!(list_foreign(), "");
+    restore(&backup, &data, "a").expect(0);
+    assert_eq!(list_foreign(), "");
 }

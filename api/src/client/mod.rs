@@ -36,6 +36,9 @@ use crate::v1::ledger_client::LedgerClient;
 
 /// The request header that names the Raft cluster for which a call is meant. A replica of another one refuses the call.
 pub const CLUSTER_HEADER: &str = "holdfast-cluster";
+/// The request header by which a caller of `SnapshotSave` accepts a snapshot of any cluster version. Without it, the
+/// snapshot comes in an envelope that releases before 0.4.0 accept.
+pub const ANY_SNAPSHOT_HEADER: &str = "holdfast-any-snapshot";
 
 /// The pause between two rounds over all endpoints.
 const BACKOFF: Duration = Duration::from_millis(100);
@@ -244,7 +247,10 @@ impl Client {
     /// Takes a snapshot on the first replica that answers, and returns its file in parts. The timeout counts until the
     /// first part.
     pub async fn snapshot_save(&self, stale: bool) -> Result<Streaming<v1::SnapshotSaveResponse>, ClientError> {
-        let ask = |channel, request| async move { cluster(channel).snapshot_save(request).await };
+        let ask = |channel, mut request: Request<v1::SnapshotSaveRequest>| async move {
+            request.metadata_mut().insert(ANY_SNAPSHOT_HEADER, tonic::metadata::MetadataValue::from_static("true"));
+            cluster(channel).snapshot_save(request).await
+        };
         self.call_with_failover(RetryPolicy::Never, v1::SnapshotSaveRequest { stale }, ask).await
     }
 

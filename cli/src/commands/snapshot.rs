@@ -7,13 +7,13 @@ use bytesize::ByteSize;
 use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand};
 use holdfast_api::{Client, v1};
 use holdfast_k8s_objects::text;
-use holdfast_raft::Contents;
+use holdfast_raft::{Contents, Error};
 
 use super::arguments::ClientArguments;
 use super::backup_file::{self, Destination};
 use super::output::{self, Format};
 use super::responses::Responses;
-use super::restore::{DataDir, RestoreArgs, restore};
+use super::restore::{DataDir, OwnerGuard, RestoreArgs, restore};
 use super::table::Table;
 use crate::failure::Failure;
 
@@ -100,8 +100,7 @@ pub async fn run(args: SnapshotArgs) -> Result<(), Failure> {
         }
         SnapshotVerb::Save { file, stale, arguments } => {
             let destination = Destination::from_path(&file)?;
-            let contents = save_snapshot(&arguments.client().await?, &destination, stale).await?;
-            let summary = format_summary(&contents, arguments.output)?;
+            let summary = save_snapshot(&arguments.client().await?, &destination, stale, arguments.output).await?;
             if matches!(destination, Destination::Stdout) {
                 output::eprint_lines(summary);
                 return Ok(());
@@ -112,20 +111,58 @@ pub async fn run(args: SnapshotArgs) -> Result<(), Failure> {
             output::print_lines(format_summary(&inspect_snapshot(&file)?, output)?)
         }
         SnapshotVerb::Restore(args) => restore(args).await,
-        SnapshotVerb::SetAside { data_dir } => DataDir::lock(&data_dir)?.set_aside(),
+        SnapshotVerb::SetAside { data_dir } => {
+            let _owner = OwnerGuard(&data_dir);
+            DataDir::lock(&data_dir)?.set_aside()
+        }
     }
 }
 
-/// Receives a snapshot, verifies it, and delivers it.
-async fn save_snapshot(client: &Client, destination: &Destination, stale: bool) -> Result<Contents, Failure> {
+/// Receives a snapshot, verifies it, and delivers it. Returns its summary.
+async fn save_snapshot(
+    client: &Client,
+    destination: &Destination,
+    stale: bool,
+    format: Format,
+) -> Result<String, Failure> {
     let mut file = destination.create_temp_file()?;
     let mut parts = client.snapshot_save(stale).await?;
     while let Some(next) = parts.message().await.map_err(|status| Failure::Replica(status.message().to_owned()))? {
         file.write_all(&next.data)?;
     }
-    let contents = Contents::read(file.path())?;
+
+    let summary = match verify_backup(file.path())? {
+        Some(contents) => format_summary(&contents, format)?,
+        None => format_size(file.as_file().metadata()?.len(), format)?,
+    };
     destination.write_backup(file)?;
-    Ok(contents)
+    Ok(summary)
+}
+
+/// Verifies a received snapshot. One from a later release is kept if its checksums are right, so that an upgrade of the
+/// controller stops no backup. `None` if not even its header can be read.
+fn verify_backup(path: &Path) -> Result<Option<Contents>, Failure> {
+    match Contents::read(path) {
+        Err(Error::NewerRules { .. } | Error::NewerFormat { .. }) => {
+            let contents = Contents::read_any_version(path)?;
+            output::eprint_line(
+                "warning: the snapshot is from a later release, so its checksums were verified, but its contents were \
+                 not inspected: restore it with the controller's release",
+            );
+            Ok(contents)
+        }
+        read => Ok(Some(read?)),
+    }
+}
+
+/// The summary of a snapshot of which only the size is known.
+fn format_size(bytes: u64, format: Format) -> Result<String, Failure> {
+    let summary = serde_json::json!({"bytes": bytes});
+    match format {
+        Format::Json => Ok(text::to_json(&summary)?.trim_end().to_owned()),
+        Format::Yaml => Ok(text::to_yaml(&summary)?.trim_end().to_owned()),
+        Format::Table => Ok(format!("SIZE\n{}", ByteSize(bytes))),
+    }
 }
 
 fn inspect_snapshot(path: &Path) -> Result<Contents, Failure> {

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use holdfast_statemachine::snapshot::{self, SnapshotInfo};
 use holdfast_statemachine::{Revision, Rules};
 use serde::Serialize;
 
@@ -32,8 +33,23 @@ pub struct Contents {
 impl Contents {
     /// Reads and verifies a whole snapshot file.
     pub fn read(file: &Path) -> Result<Contents, Error> {
-        let info = read_verified(file, &file.display().to_string())?;
-        let position = to_raft_meta(&info)?;
+        Contents::summarize(file, &read_verified(file, &file.display().to_string())?)
+    }
+
+    /// Verifies only the checksums of a snapshot file, which may be from a later build. Returns `None` if this build
+    /// cannot read its header either.
+    pub fn read_any_version(file: &Path) -> Result<Option<Contents>, Error> {
+        let info = snapshot::verify_checksums(file);
+        let info = info.map_err(|error| Error::from_store_error(file.display().to_string(), error))?;
+
+        match info.map(|info| Contents::summarize(file, &info)).transpose() {
+            Err(error) if error.needs_newer_build() => Ok(None),
+            summary => summary,
+        }
+    }
+
+    fn summarize(file: &Path, info: &SnapshotInfo) -> Result<Contents, Error> {
+        let position = to_raft_meta(info)?;
         let nodes = position.last_membership.membership().nodes();
         let mut members: Vec<String> = nodes.map(|(_, member)| member.name.clone()).collect();
         members.sort();

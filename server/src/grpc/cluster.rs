@@ -5,6 +5,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use futures::StreamExt;
 use futures::stream::BoxStream;
+use holdfast_api::client::ANY_SNAPSHOT_HEADER;
 use holdfast_api::tls::Credentials;
 use holdfast_api::v1;
 use holdfast_api::v1::cluster_server::Cluster as Service;
@@ -13,10 +14,10 @@ use holdfast_raft::{
 };
 use holdfast_statemachine::Store;
 use tokio::sync::Semaphore;
-use tokio_util::io::ReaderStream;
 use tonic::metadata::MetadataMap;
 use tonic::{Extensions, Request, Response, Status};
 
+use super::backup::stream_backup;
 use super::deadline::request_deadline;
 use super::kubernetes::Kubernetes;
 use super::lost_pods::lost_pod_addresses;
@@ -34,7 +35,6 @@ const FINDINGS_MAX: usize = 1_000;
 const CHECK_ROWS: usize = 256;
 /// Each check builds a second ledger from all rows.
 const CONCURRENT_CHECKS_MAX: usize = 1;
-const SNAPSHOT_PART_BYTES: usize = 256 << 10;
 /// How long a replica waits to apply a membership change that it has forwarded to the leader.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 /// A larger skew between this replica's clock and the ledger's causes a warning.
@@ -426,10 +426,10 @@ impl<R: Replica> Service for ClusterService<R> {
         self.take_snapshot("SnapshotSave", Caller::of(request.extensions()), until).await?;
         let path = self.replica.snapshot_file().ok_or_else(|| Status::internal("the snapshot is gone"))?;
         let failed = |error: std::io::Error| Status::internal(format!("cannot read the snapshot: {error}"));
-        let file = tokio::fs::File::open(path).await.map_err(failed)?;
-        let parts = ReaderStream::with_capacity(file, SNAPSHOT_PART_BYTES);
-        let parts =
-            parts.map(move |part| part.map(|data| v1::SnapshotSaveResponse { data: data.into() }).map_err(failed));
+
+        let accepts_any_version = request.metadata().contains_key(ANY_SNAPSHOT_HEADER);
+        let parts = stream_backup(path, accepts_any_version).await.map_err(failed)?;
+        let parts = parts.map(move |part| part.map(|data| v1::SnapshotSaveResponse { data }).map_err(failed));
         Ok(Response::new(parts.boxed()))
     }
 

@@ -5,6 +5,7 @@
 
 mod agents;
 mod backpressure;
+mod backup;
 mod cluster;
 mod connections;
 mod deadline;

@@ -21,6 +21,7 @@ mod check;
 mod chunks;
 mod copy;
 mod disk;
+mod envelope;
 mod error;
 mod feed;
 pub mod first_format;

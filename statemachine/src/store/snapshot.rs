@@ -3,6 +3,8 @@
 //! A file is a magic string followed by blocks: a header, records and a trailer. Each block has its own checksum, which
 //! locates corruption. The trailer has a hash of everything before it, which detects missing, duplicated or reordered
 //! blocks. `raft/FORMATS.md` specifies every byte.
+//!
+//! Every reader here also accepts a snapshot in an [`Envelope`].
 
 use std::fs::{self, File};
 use std::io::{BufReader, BufWriter, Read, Write};
@@ -13,6 +15,8 @@ use sled::IVec;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::disk::{Disk, sync_path};
+use super::envelope::ENVELOPE_VERSION;
+pub use super::envelope::Envelope;
 use super::error::StoreError;
 use super::key::META;
 use super::meta::Meta;
@@ -21,16 +25,16 @@ use crate::Revision;
 use crate::codec::{self, Kind};
 
 /// Every file begins with this. It never changes: the version of the format is in the frame of the header.
-const MAGIC: &[u8; 12] = b"HOLDFAST0001";
-const HEADER: u8 = b'H';
-const RECORDS: u8 = b'R';
-const TRAILER: u8 = b'T';
+pub(super) const MAGIC: &[u8; 12] = b"HOLDFAST0001";
+pub(super) const HEADER: u8 = b'H';
+pub(super) const RECORDS: u8 = b'R';
+pub(super) const TRAILER: u8 = b'T';
 /// The header of a block: its tag, the length of its payload, and the CRC-32 of both and of the payload.
-const BLOCK_HEADER_BYTES: usize = 9;
+pub(super) const BLOCK_HEADER_BYTES: usize = 9;
 /// Where the header's value begins in a file.
 pub(super) const HEADER_AT: usize = MAGIC.len() + BLOCK_HEADER_BYTES;
 /// A block of records is written when it has this many bytes.
-const BLOCK_BYTES: usize = 64 * 1024;
+pub(super) const BLOCK_BYTES: usize = 64 * 1024;
 /// The most bytes of a payload. A block is at most one record longer than [`BLOCK_BYTES`], and the size of requests
 /// bounds the key of that record.
 const BLOCK_BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -49,11 +53,11 @@ pub struct SnapshotInfo {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Trailer {
+pub(super) struct Trailer {
     /// The number of records in all blocks.
-    records: u64,
+    pub(super) records: u64,
     /// XXH3-128 of all bytes before the trailer's block.
-    hash: u128,
+    pub(super) hash: u128,
 }
 
 /// Writes a snapshot to a file beside `path`, syncs it, and renames it. `next` appends the next keys and values,
@@ -122,12 +126,27 @@ fn write_file(
 
 /// Reads only the header of a snapshot file.
 pub fn info(path: &Path) -> Result<SnapshotInfo, StoreError> {
-    BlockReader::open(path)?.read_header()
+    open_supported(path).map(|(_, info)| info)
 }
 
 /// Reads a whole file, and refuses it if any byte is not as it was written.
 pub fn verify(path: &Path) -> Result<SnapshotInfo, StoreError> {
     read(path, |_| Ok(()))
+}
+
+/// Like [`verify`], but accepts a snapshot of any later build, because it interprets no record. Returns `None` if the
+/// header has a later format.
+pub fn verify_checksums(path: &Path) -> Result<Option<SnapshotInfo>, StoreError> {
+    let (mut file, header) = BlockReader::open(path)?;
+    let info = match file.decode_value(Kind::SnapshotHeader, &header) {
+        Err(error) if error.is_newer() => None,
+        decoded => Some(decoded?),
+    };
+
+    while let Some(payload) = file.read_records_block()? {
+        file.split_records(&payload)?;
+    }
+    Ok(info)
 }
 
 /// Puts all records of a file into an empty database.
@@ -144,42 +163,28 @@ fn read(
     path: &Path,
     mut each: impl FnMut(&[Record<'_>]) -> Result<(), StoreError>,
 ) -> Result<SnapshotInfo, StoreError> {
-    let mut file = BlockReader::open(path)?;
-    let info = file.read_header()?;
-    let mut records = 0;
+    let (mut file, info) = open_supported(path)?;
     let mut latest = Vec::new();
-    loop {
-        let hash = file.hasher.digest128();
-        let (tag, payload) = file.read_block()?;
-        match tag {
-            RECORDS => {
-                let Some(block) = take_records(&payload) else {
-                    return Err(file.corruption_error("malformed records in a block"));
-                };
-                for (key, _) in &block {
-                    if *key <= &latest[..] {
-                        return Err(file.corruption_error("keys out of order"));
-                    }
-                    latest.clear();
-                    latest.extend_from_slice(key);
-                }
-                records += block.len() as u64;
-                each(&block)?;
+    while let Some(payload) = file.read_records_block()? {
+        let block = file.split_records(&payload)?;
+        for (key, _) in &block {
+            if *key <= &latest[..] {
+                return Err(file.corruption_error("keys out of order"));
             }
-            TRAILER => {
-                let trailer: Trailer = file.decode_value(Kind::SnapshotTrailer, &payload)?;
-                if (trailer.records, trailer.hash) != (records, hash) {
-                    return Err(file.corruption_error("trailer does not match the contents"));
-                }
-                return if file.is_at_end()? {
-                    Ok(info)
-                } else {
-                    Err(file.corruption_error("bytes after the trailer"))
-                };
-            }
-            _ => return Err(file.corruption_error("unexpected block")),
+            latest.clear();
+            latest.extend_from_slice(key);
         }
+        each(&block)?;
     }
+    Ok(info)
+}
+
+/// Opens a snapshot of a cluster version that this build supports, and reads its header.
+fn open_supported(path: &Path) -> Result<(BlockReader, SnapshotInfo), StoreError> {
+    let (file, header) = BlockReader::open(path)?;
+    let info: SnapshotInfo = file.decode_value(Kind::SnapshotHeader, &header)?;
+    info.meta.check_rules()?;
+    Ok((file, info))
 }
 
 struct BlockWriter {
@@ -224,7 +229,7 @@ impl BlockWriter {
     }
 }
 
-fn block_header(tag: u8, payload: &[u8]) -> [u8; BLOCK_HEADER_BYTES] {
+pub(super) fn block_header(tag: u8, payload: &[u8]) -> [u8; BLOCK_HEADER_BYTES] {
     let length = u32::try_from(payload.len()).expect("a block is below BLOCK_BYTES_MAX");
     let mut header = [tag; BLOCK_HEADER_BYTES];
     header[1..5].copy_from_slice(&length.to_le_bytes());
@@ -235,27 +240,78 @@ fn block_header(tag: u8, payload: &[u8]) -> [u8; BLOCK_HEADER_BYTES] {
     header
 }
 
+/// Where the bytes of a snapshot are.
+enum Input {
+    File(BufReader<File>),
+    /// In the records of an envelope. `unread` is the rest of those that were read.
+    Envelope {
+        outer: Box<BlockReader>,
+        unread: Vec<u8>,
+    },
+}
+
+impl Input {
+    /// Reads this many bytes, or fewer at the end.
+    fn read_up_to(&mut self, length: usize, path: &Path) -> Result<Vec<u8>, StoreError> {
+        match self {
+            Input::File(file) => {
+                let mut bytes = Vec::with_capacity(length.min(2 * BLOCK_BYTES));
+                file.take(length as u64).read_to_end(&mut bytes).map_err(StoreError::io("read", path))?;
+                Ok(bytes)
+            }
+            Input::Envelope { outer, unread } => {
+                while unread.len() < length
+                    && let Some(payload) = outer.read_records_block()?
+                {
+                    for (_, part) in outer.split_records(&payload)? {
+                        unread.extend_from_slice(part);
+                    }
+                }
+                let rest = unread.split_off(length.min(unread.len()));
+                Ok(std::mem::replace(unread, rest))
+            }
+        }
+    }
+}
+
 struct BlockReader {
-    file: BufReader<File>,
+    input: Input,
     path: PathBuf,
     hasher: Xxh3,
     /// Where the latest block begins, and where it ends.
     at: u64,
     end: u64,
-    bytes: u64,
+    /// The number of records so far.
+    records: u64,
+    is_past_trailer: bool,
 }
 
 impl BlockReader {
-    fn open(path: &Path) -> Result<BlockReader, StoreError> {
+    /// Opens a snapshot, or the one in an envelope. Returns the payload of its header too.
+    fn open(path: &Path) -> Result<(BlockReader, Vec<u8>), StoreError> {
         let file = File::open(path).map_err(StoreError::io("open", path))?;
-        let bytes = file.metadata().map_err(StoreError::io("read", path))?.len();
-        let file = BufReader::with_capacity(4 * BLOCK_BYTES, file);
-        let mut reader = BlockReader { file, path: path.to_owned(), hasher: Xxh3::new(), at: 0, end: 0, bytes };
-        let magic = reader.read_bytes(MAGIC.len())?;
-        if magic != MAGIC {
+        let (reader, header) = BlockReader::begin(Input::File(BufReader::with_capacity(4 * BLOCK_BYTES, file)), path)?;
+
+        let info = codec::decode::<SnapshotInfo>(Kind::SnapshotHeader, &header);
+        if info.is_ok_and(|info| info.meta.rules == ENVELOPE_VERSION) {
+            return BlockReader::begin(Input::Envelope { outer: Box::new(reader), unread: Vec::new() }, path);
+        }
+        Ok((reader, header))
+    }
+
+    /// Reads the magic string and the header's block.
+    fn begin(input: Input, path: &Path) -> Result<(BlockReader, Vec<u8>), StoreError> {
+        let path = path.to_owned();
+        let mut reader =
+            BlockReader { input, path, hasher: Xxh3::new(), at: 0, end: 0, records: 0, is_past_trailer: false };
+        if reader.read_bytes(MAGIC.len())? != MAGIC {
             return Err(reader.corruption_error("not a snapshot; if it is compressed, decompress it first"));
         }
-        Ok(reader)
+
+        let (HEADER, header) = reader.read_block()? else {
+            return Err(reader.corruption_error("unexpected block"));
+        };
+        Ok((reader, header))
     }
 
     fn corruption_error(&self, why: &str) -> StoreError {
@@ -263,11 +319,10 @@ impl BlockReader {
     }
 
     fn read_bytes(&mut self, length: usize) -> Result<Vec<u8>, StoreError> {
-        if self.bytes - self.end < length as u64 {
+        let bytes = self.input.read_up_to(length, &self.path)?;
+        if bytes.len() < length {
             return Err(self.corruption_error("truncated"));
         }
-        let mut bytes = vec![0; length];
-        self.file.read_exact(&mut bytes).map_err(StoreError::io("read", &self.path))?;
         self.hasher.update(&bytes);
         self.end += length as u64;
         Ok(bytes)
@@ -288,13 +343,35 @@ impl BlockReader {
         Ok((header[0], payload))
     }
 
-    fn read_header(&mut self) -> Result<SnapshotInfo, StoreError> {
-        let (HEADER, payload) = self.read_block()? else {
-            return Err(self.corruption_error("unexpected block"));
+    /// Reads the next block of records, which the caller passes to [`Self::split_records`]. `None` once the trailer has
+    /// confirmed all blocks.
+    fn read_records_block(&mut self) -> Result<Option<Vec<u8>>, StoreError> {
+        if self.is_past_trailer {
+            return Ok(None);
+        }
+
+        let hash = self.hasher.digest128();
+        let trailer: Trailer = match self.read_block()? {
+            (RECORDS, payload) => return Ok(Some(payload)),
+            (TRAILER, payload) => self.decode_value(Kind::SnapshotTrailer, &payload)?,
+            _ => return Err(self.corruption_error("unexpected block")),
         };
-        let info: SnapshotInfo = self.decode_value(Kind::SnapshotHeader, &payload)?;
-        info.meta.check_rules()?;
-        Ok(info)
+
+        if (trailer.records, trailer.hash) != (self.records, hash) {
+            return Err(self.corruption_error("trailer does not match the contents"));
+        }
+        if !self.input.read_up_to(1, &self.path)?.is_empty() {
+            return Err(self.corruption_error("bytes after the trailer"));
+        }
+        self.is_past_trailer = true;
+        Ok(None)
+    }
+
+    /// Splits a block into its records, and counts them.
+    fn split_records<'a>(&mut self, payload: &'a [u8]) -> Result<Vec<Record<'a>>, StoreError> {
+        let records = take_records(payload).ok_or_else(|| self.corruption_error("malformed records in a block"))?;
+        self.records += records.len() as u64;
+        Ok(records)
     }
 
     fn decode_value<T: serde::de::DeserializeOwned>(&self, kind: Kind, payload: &[u8]) -> Result<T, StoreError> {
@@ -302,10 +379,5 @@ impl BlockReader {
             newer if newer.is_newer() => StoreError::Value { key: "a snapshot block".to_owned(), source: newer },
             error => self.corruption_error(&error.to_string()),
         })
-    }
-
-    fn is_at_end(&mut self) -> Result<bool, StoreError> {
-        let more = self.file.read(&mut [0]).map_err(StoreError::io("read", &self.path))?;
-        Ok(more == 0)
     }
 }

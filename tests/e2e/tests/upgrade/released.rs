@@ -84,6 +84,40 @@ async fn roll_back_to(release: Release) {
     roll(&mut mixed, release, &release.binary(), release.version).await;
 }
 
+/// The release's CLI saves a backup of this build's cluster. Only this build restores it.
+async fn back_up_with(release: Release) {
+    let mut mixed = Mixed::formed().await;
+    mixed.give(PRESENT).await;
+    let directory = tempfile::tempdir().expect("a directory");
+    let endpoints = mixed.group.endpoints().join(",");
+    let holdfast = |binary: &Path, line: &str| {
+        run(command_of(binary).args(line.split(' ')).env("HOLDFAST_ENDPOINTS", &endpoints).current_dir(&directory))
+    };
+
+    let saved = holdfast(&release.binary(), "snapshot save old -o json").expect(0).json();
+    let plain = holdfast(&present_build(), "snapshot save new -o json").expect(0).json();
+    let inspected = holdfast(&present_build(), "snapshot inspect old -o json").expect(0).json();
+    assert_eq!((&saved["rules"], &inspected["rules"]), (&0.into(), &PRESENT.into()));
+    assert_eq!((&saved["rows"], &inspected["rows"]), (&plain["rows"], &plain["rows"]));
+
+    let refused = holdfast(&release.binary(), "snapshot restore old --data-dir refused").expect(1);
+    assert!(refused.err.contains("this backup needs Holdfast 0.4.0 or later"), "{refused:#?}");
+    holdfast(&present_build(), "snapshot restore old --data-dir restored").expect(0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_last_release_saves_a_backup_of_this_build() {
+    back_up_with(Release::LAST).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_older_release_saves_a_backup_of_this_build() {
+    let [older @ .., _last] = Release::ALL;
+    for release in older {
+        back_up_with(release).await;
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_last_release_is_upgraded() {
     upgrade_from(Release::LAST).await;
