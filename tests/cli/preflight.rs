@@ -8,7 +8,8 @@ use std::process::Command;
 use holdfast_test_support::{Ran, command, run};
 use serde_json::{Value, json};
 
-/// The items of each list by its resource, or the status code with which that list fails.
+/// The items of each list by its resource, or the status code with which that list fails. Under `pods` may be the
+/// message with which admission rejects a Pod.
 #[derive(Clone)]
 struct Cluster {
     minor: &'static str,
@@ -22,6 +23,7 @@ impl Cluster {
             .with("nodes", json!([node("a"), node("b"), node("c")]))
             .with("storageclasses", json!([class("disks", "example.com/disks", true)]))
             .with("felixconfigurations", json!(404))
+            .with("namespaces", json!([{"metadata": {"name": "default"}}]))
     }
 
     fn with(mut self, resource: &'static str, items: Value) -> Cluster {
@@ -51,6 +53,15 @@ impl Cluster {
             // A group without CRDs has no handler, so its 404 is no Status.
             ["apis", "crd.antrea.io", ..] => (404, json!("404 page not found")),
             [.., "selfsubjectaccessreviews"] => (201, json!({"spec": {}, "status": {"allowed": true}})),
+            ["api", _, "namespaces", _, "pods"] if path.contains("dryRun=All") => match self.lists.get("pods") {
+                Some(message) => (403, json!({"kind": "Status", "status": "Failure", "code": 403, "message": message})),
+                None => (201, json!({"metadata": {}})),
+            },
+            ["api", _, "namespaces", name] => {
+                let mut all = self.lists["namespaces"].as_array().into_iter().flatten();
+                let found = all.find(|namespace| namespace["metadata"]["name"] == name);
+                found.map_or_else(|| failure(404, json!({"kind": "namespaces", "name": name})), |it| (200, it.clone()))
+            }
             ["api", _, resource] | ["apis", _, _, resource] => match self.lists.get(resource) {
                 Some(Value::Number(code)) => failure(code.as_u64().expect("a status code"), Value::Null),
                 items => (200, json!({"metadata": {}, "items": items.unwrap_or(&json!([]))})),
@@ -154,6 +165,24 @@ fn the_replicas_need_a_provisioner_or_volumes_or_local_storage() {
     let cluster = cluster.with("storageclasses", manual).with("persistentvolumes", volumes);
     cluster.expect("", 1, &["has no provisioner", "for 2 of 3 replicas"]);
     cluster.expect("--replicas 1", 0, &[]);
+}
+
+#[test]
+fn a_default_level_of_pod_security_is_found_before_the_namespace_exists() {
+    let message = r#"pods "x" is forbidden: violates PodSecurity "baseline:latest": hostPath volumes"#;
+    let talos = Cluster::new().with("pods", json!(message));
+    let found = "fail    Pod Security: a new Namespace (tried in default) enforces baseline";
+    let label = "kubectl label --overwrite namespace holdfast pod-security.kubernetes.io/enforce=privileged";
+    for flags in ["--local-storage", "--host-network", "--ipam", "--egress-gateway"] {
+        talos.expect(flags, 1, &[found, "Talos", "kubectl create namespace holdfast", label]);
+    }
+    talos.expect("", 0, &[]);
+    talos.expect("--namespace Ipam", 2, &[]);
+
+    let labelled = json!({"name": "default", "labels": {"pod-security.kubernetes.io/enforce": "restricted"}});
+    let unknown = ["warning Pod Security: cannot be checked", "Talos"];
+    talos.with("namespaces", json!([{"metadata": labelled}])).expect("--local-storage", 0, &unknown);
+    Cluster::new().with("pods", json!("exceeded quota")).expect("--local-storage", 0, &unknown);
 }
 
 #[test]

@@ -17,7 +17,7 @@ pub struct PreflightArgs {
     #[arg(long, value_enum, num_args = 0..=1, require_equals = true, default_missing_value = "standalone")]
     #[arg(required = true)]
     kubernetes: Mode,
-    /// The ID of your controller, if it is already installed; the `status` subcommand prints it
+    /// The ID of your controller, if it runs outside --namespace; the `status` subcommand prints it
     #[arg(long, value_name = "ID", value_parser = parse_cluster_id)]
     cluster: Option<String>,
     #[command(flatten)]
@@ -37,6 +37,9 @@ struct InstallArgs {
     /// The install uses the Helm chart, which creates missing CRDs
     #[arg(long)]
     helm: bool,
+    /// The Namespace of the install; a controller that runs there counts as yours
+    #[arg(long, value_name = "NAME", default_value = "holdfast", value_parser = parse_namespace)]
+    namespace: String,
     /// The number of replicas (replicas)
     #[arg(long, value_name = "1|3|5", default_value = "3", value_parser = parse_replica_count)]
     replicas: usize,
@@ -77,6 +80,15 @@ fn parse_cluster_id(text: &str) -> Result<String, &'static str> {
         .ok_or("use the 16 hex digits that the status subcommand prints; --context selects a Kubernetes cluster")
 }
 
+fn parse_namespace(text: &str) -> Result<String, &'static str> {
+    let has_only_allowed = text.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-');
+    if has_only_allowed && (1..=63).contains(&text.len()) && !text.starts_with('-') && !text.ends_with('-') {
+        Ok(text.to_owned())
+    } else {
+        Err("use at most 63 lowercase letters, digits and hyphens, with no hyphen at either end")
+    }
+}
+
 fn parse_replica_count(text: &str) -> Result<usize, &'static str> {
     text.parse().ok().filter(|count| [1, 3, 5].contains(count)).ok_or("use 1, 3 or 5")
 }
@@ -104,6 +116,7 @@ fn parse_taint_key(text: &str) -> Result<String, &'static str> {
 impl From<InstallArgs> for Plan {
     fn from(args: InstallArgs) -> Plan {
         let mut plan = Plan::default();
+        plan.namespace = args.namespace;
         plan.installs_crds = args.helm;
         plan.replicas = args.replicas;
         plan.storage = match args.storage_class.filter(|name| !name.is_empty()) {

@@ -16,6 +16,7 @@
 //! | `bgp` | the BGPPolicy CRD, and the permissions for it |
 //! | `storage` | storage classes and volumes |
 //! | `nodes` | schedulable Nodes, kernels and container runtimes |
+//! | `pod_security` | whether Pod Security admission accepts the Pods |
 //! | `cilium` | Cilium's settings, and its own egress gateway |
 //! | `cni` | CNI modes that bypass netfilter, and the settings for each CNI |
 
@@ -31,6 +32,7 @@ mod finding;
 pub mod group_lease;
 mod nodes;
 mod plan;
+mod pod_security;
 mod rbac;
 mod server;
 mod storage;
@@ -45,18 +47,23 @@ pub use plan::{Plan, Storage};
 
 /// Checks the mode's requirements on the Kubernetes API. `cluster`: the ID of a Raft cluster that may already serve it.
 pub async fn preflight(client: &Client, mode: Mode, cluster: Option<&str>) -> Vec<Finding> {
-    Box::pin(check_api_server(client, mode, cluster, false)).await
+    let lease = server::check_lease(client, cluster, None).await;
+    Box::pin(check_api_server(client, mode, lease.finding, false)).await
 }
 
 /// Runs the checks of [`preflight`], and checks the requirements of the install that `plan` describes.
 ///
-/// With a `cluster` the replicas run already, so storage and scheduling can only be warnings.
+/// With a `cluster`, or if the plan's Namespace has the controller that holds the Lease, the replicas run already. So
+/// storage and scheduling can only be warnings.
 pub async fn predict(client: &Client, mode: Mode, cluster: Option<&str>, plan: &Plan) -> Vec<Check> {
-    let is_new = cluster.is_none();
-    let (api, mut storage, nodes, cni, service_cidrs, bgp) = tokio::join!(
-        check_api_server(client, mode, cluster, plan.installs_crds),
+    let lease = Box::pin(server::check_lease(client, cluster, Some(&plan.namespace))).await;
+    let is_new = cluster.is_none() && !lease.is_ours;
+
+    let (api, mut storage, nodes, pod_security, cni, service_cidrs, bgp) = tokio::join!(
+        check_api_server(client, mode, lease.finding, plan.installs_crds),
         storage::check_storage(client, plan),
         nodes::check(client, plan, is_new),
+        Box::pin(pod_security::check(client, plan)),
         async {
             if plan.egress_cilium {
                 vec![cilium::check_gateway(client).await]
@@ -70,18 +77,19 @@ pub async fn predict(client: &Client, mode: Mode, cluster: Option<&str>, plan: &
         Box::pin(bgp::check(client, plan)),
     );
     storage.required &= is_new;
-    api.into_iter().map(Check::from).chain([storage]).chain(nodes).chain(cni).chain(service_cidrs).chain(bgp).collect()
+
+    let checks = api.into_iter().map(Check::from).chain([storage]).chain(nodes).chain(pod_security);
+    checks.chain(cni).chain(service_cidrs).chain(bgp).collect()
 }
 
-async fn check_api_server(client: &Client, mode: Mode, cluster: Option<&str>, installs_crds: bool) -> Vec<Finding> {
-    let (version, group, definitions, antrea, webhooks, api_services, rights) = tokio::join!(
+async fn check_api_server(client: &Client, mode: Mode, lease: Finding, installs_crds: bool) -> Vec<Finding> {
+    let (version, definitions, antrea, webhooks, api_services, rights) = tokio::join!(
         server::check_version(client),
-        server::check_lease(client, cluster),
         crds::check(client, mode, installs_crds),
         antrea::check(client, mode),
         webhooks::check_webhooks(client, mode),
         api_services::check(client),
         rbac::check(client, mode),
     );
-    [vec![version, group], definitions, antrea, webhooks, api_services, vec![rights]].concat()
+    [vec![version, lease], definitions, antrea, webhooks, api_services, vec![rights]].concat()
 }

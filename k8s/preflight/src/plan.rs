@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 #[non_exhaustive]
 #[allow(clippy::struct_excessive_bools, reason = "they are independent values of the chart")]
 pub struct Plan {
+    /// The release's Namespace.
+    pub namespace: String,
     /// `crds.install`: the install creates missing CRDs.
     pub installs_crds: bool,
     /// `replicas`
@@ -44,6 +46,7 @@ impl Default for Plan {
     /// The settings of `kubectl apply -k deploy`.
     fn default() -> Plan {
         Plan {
+            namespace: "holdfast".to_owned(),
             installs_crds: false,
             replicas: 3,
             storage: Storage::Default,

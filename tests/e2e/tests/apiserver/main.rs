@@ -33,6 +33,7 @@ mod partition;
 mod pods;
 mod policies;
 mod port_forward;
+mod preflight;
 mod proofs;
 mod refused_specs;
 mod reservations;
