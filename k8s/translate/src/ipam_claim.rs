@@ -36,6 +36,7 @@ pub(super) fn claim_id(claim: &ObjectMeta) -> StatefulSetId {
 }
 
 /// `None` unless its network is ours and has opted in. A reservation that the claim already has then stays as it is.
+/// Warns of that, unless the network belongs to another IPAM.
 pub(super) fn translate_claim(
     claim: &IpamClaim,
     within: Option<&Namespace>,
@@ -43,7 +44,20 @@ pub(super) fn translate_claim(
     lookup: &dyn ObjectLookup,
     diagnostics: &mut Diagnostics,
 ) -> Option<Reserve> {
-    let network = find_claimed_network(claim, lookup).filter(allows_claims)?;
+    let Some(network) = find_claimed_network(claim, lookup) else {
+        if lookup.has_networks() {
+            warn_of_ignored_claim(claim, &explain_missing_network(claim, lookup), diagnostics);
+        }
+        return None;
+    };
+    if !allows_claims(&network) {
+        if matches!(parse_ipam(&network), Ok(NetworkIpam::Ours(_))) {
+            let why = format!("set \"{OPT_IN}\": true at the top level of that network's configuration");
+            warn_of_ignored_claim(claim, &why, diagnostics);
+        }
+        return None;
+    }
+
     let pools = match parse_ipam(&network) {
         Ok(NetworkIpam::Ours(pools)) if pools.is_empty() => diagnostics.namespace_pools(within, None),
         Ok(NetworkIpam::Ours(pools)) => pools,
@@ -101,6 +115,29 @@ fn find_claimed_network(claim: &IpamClaim, lookup: &dyn ObjectLookup) -> Option<
     let is_foreign = |network: &Network| network.metadata.namespace() != claim.metadata.namespace();
     let all = if lookup.has_networks() { lookup.find_networks(&is_named) } else { Vec::new() };
     all.into_iter().min_by_key(|it| (is_foreign(it), !allows_claims(it), it.metadata.creation_timestamp))
+}
+
+/// Says why no network has a claim's name. It names only networks of the claim's Namespace, which its author may read.
+fn explain_missing_network(claim: &IpamClaim, lookup: &dyn ObjectLookup) -> String {
+    let name = &*claim.spec.network;
+    let is_meant = |network: &Network| {
+        let has_text = network.config().is_err() && network.spec.config.contains(name);
+        network.metadata.namespace() == claim.metadata.namespace() && (network.metadata.name == name || has_text)
+    };
+    let Some(network) = lookup.find_networks(&is_meant).into_iter().next() else {
+        return "no NetworkAttachmentDefinition has valid JSON with this \"name\" in its spec.config".to_owned();
+    };
+
+    let object = format!("NetworkAttachmentDefinition {}", network.metadata.name);
+    match network.config() {
+        Err(error) => format!("spec.config of {object} is not JSON: {error}"),
+        Ok(config) => format!("it must be the \"name\" in spec.config of {object}, which is {}", config["name"]),
+    }
+}
+
+fn warn_of_ignored_claim(claim: &IpamClaim, why: &str, diagnostics: &mut Diagnostics) {
+    let text = format!("spec.network: no IP is allocated on {:?}: {why}", &*claim.spec.network);
+    diagnostics.warn(EventReason::AnnotationIgnored, text);
 }
 
 fn allows_claims(network: &Network) -> bool {

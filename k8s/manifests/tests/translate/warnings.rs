@@ -167,3 +167,30 @@ fn fixed_addresses_without_effect_cause_a_warning() {
     assert_eq!(warnings(&pod("a", fixed, "", "")), [expected]);
     assert_eq!(warnings(&pod("pg-0", fixed, "StatefulSet, name: pg", "")), Vec::<String>::new());
 }
+
+#[test]
+fn an_ipam_claim_that_gets_no_ip_names_the_cause() {
+    let ours = r#"{"name": "lan", "allowPersistentIPs": true, "ipam": {"type": "holdfast-ipam", "pools": ["p"]}}"#;
+    let warn = |config: &str, network: &str| {
+        warnings(&format!(
+            "apiVersion: k8s.cni.cncf.io/v1\nkind: NetworkAttachmentDefinition\nmetadata: {{name: vms}}\n\
+             spec: {{config: '{config}'}}\n---\napiVersion: k8s.cni.cncf.io/v1alpha1\nkind: IPAMClaim\n\
+             metadata: {{name: db.lan}}\nspec: {{network: {network}, interface: a}}\n"
+        ))
+    };
+
+    for (config, network, cause) in [
+        (&*ours.replace("}}", "},}"), "lan", "spec.config of NetworkAttachmentDefinition vms is not JSON: trailing"),
+        (ours, "lam", "no NetworkAttachmentDefinition has valid JSON with this \"name\""),
+        (ours, "vms", "in spec.config of NetworkAttachmentDefinition vms, which is \"lan\""),
+        (&*ours.replace("true", "false"), "lan", "set \"allowPersistentIPs\": true"),
+    ] {
+        let found = warn(config, network);
+        let start = format!("IPAMClaim default/db.lan: spec.network: no IP is allocated on \"{network}\": ");
+        assert!(matches!(&found[..], [only] if only.starts_with(&start) && only.contains(cause)), "{found:?}");
+    }
+
+    for config in [ours, r#"{"name": "lan", "allowPersistentIPs": true, "type": "ovn-k8s-cni-overlay"}"#] {
+        assert_eq!(warn(config, "lan"), [""; 0]);
+    }
+}
