@@ -271,8 +271,8 @@ spec:
       jsonPath: .status.egressNode
       name: Node
       type: string
-    - description: Whether every egress IP is assigned to a Node
-      jsonPath: .status.conditions[?(@.type=="IPAssigned")].status
+    - description: Whether the Egress gateway hosts every egress IP
+      jsonPath: .status.conditions[?(@.type=="Ready")].status
       name: Ready
       type: string
     - description: Number of non-terminated Pods that the Egress applies to
@@ -285,7 +285,7 @@ spec:
       priority: 1
       type: string
     - description: Nodes that host the egress IPs, or why none does
-      jsonPath: .status.conditions[?(@.type=="IPAssigned")].message
+      jsonPath: .status.conditions[?(@.type=="Ready")].message
       name: Message
       priority: 1
       type: string
@@ -414,7 +414,7 @@ spec:
           status:
             properties:
               conditions:
-                description: Whether the egress IPs are allocated (IPAllocated) and assigned to Nodes (IPAssigned).
+                description: Whether the egress IPs are allocated (IPAllocated), assigned to Nodes (IPAssigned) and in use (Ready).
                 items:
                   properties:
                     lastTransitionTime:

@@ -7,8 +7,8 @@ use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::{Kind, Object};
 use holdfast_k8s_status::{
     Awaited, SpecDiff, addresses_were_chosen, awaited, chosen_address_was_removed, compare, complete,
-    differs_only_in_pruned_count, is_newer, is_newer_in, is_up_to_date, json_bytes, pruned_count, put_selected_pods,
-    spec_is_not_written, time_of,
+    differs_only_in_pruned_count, is_newer, is_newer_in, is_up_to_date, json_bytes, pruned_count, put_egress_ready,
+    put_selected_pods, spec_is_not_written, time_of,
 };
 use holdfast_statemachine::Name;
 use jiff::Timestamp;
@@ -69,6 +69,9 @@ impl Standalone {
         }
         if let Some(refusal) = &pass.state.spec_refusal {
             spec_is_not_written(&mut wanted.status, &refusal.why, live.generation, &time);
+        }
+        if pass.key.kind == Kind::Egress {
+            put_egress_ready(&mut wanted.status, gateway.is_some());
         }
         complete(&mut wanted.status, &live.status, wanted.observed);
         Some(wanted)

@@ -9,6 +9,7 @@ use serde_json::{Map, Value};
 
 /// The most older Egresses that a message names.
 const OLDER_MAX: usize = 3;
+const NO_GATEWAY_MESSAGE: &str = "no traffic is SNATed, because the Egress gateway is off: set the chart values agent.enabled and agent.egressGateway";
 
 /// Why an object's current spec is not in effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,6 +73,24 @@ pub fn spec_is_not_written(status: &mut Value, why: &str, generation: Option<i64
         &Refusal { reason: ConditionReason::WRITE_FAILED, message, generation },
         now,
     );
+}
+
+/// Appends the condition `Ready` to an Egress that has `IPAssigned`. It is a copy of that, except that it is never true
+/// without the gateway, because an assignment alone SNATs no traffic.
+pub fn put_egress_ready(status: &mut Value, has_gateway: bool) {
+    let Some(conditions) = status.get_mut("conditions").and_then(Value::as_array_mut) else { return };
+    let kind = ConditionType::Ready.to_string();
+    conditions.retain(|condition| condition["type"] != *kind);
+
+    let assigned = ConditionType::IPAssigned.to_string();
+    let Some(mut ready) = conditions.iter().find(|condition| condition["type"] == *assigned).cloned() else { return };
+    ready["type"] = kind.into();
+    if !has_gateway && ready["status"] == "True" {
+        ready["status"] = "False".into();
+        ready["reason"] = ConditionReason::NO_GATEWAY.to_string().into();
+        ready["message"] = NO_GATEWAY_MESSAGE.into();
+    }
+    conditions.push(ready);
 }
 
 /// Puts the condition `AddressesUnique` into the status of an IPPool of which two Pods use one IP.

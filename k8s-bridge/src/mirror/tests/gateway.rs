@@ -44,10 +44,15 @@ async fn at_rest(fixture: &Fixture) -> Value {
     fixture.api.get(WEB)
 }
 
-/// The Node and the last condition.
+/// The Node and the last condition before `Ready`, which must agree with `IPAssigned`.
 async fn shown(fixture: &Fixture) -> String {
     let web = at_rest(fixture).await;
-    let last = web["status"]["conditions"].as_array().and_then(|all| all.last()).expect("has conditions");
+    let conditions = web["status"]["conditions"].as_array().expect("has conditions");
+    let [.., last, ready] = &conditions[..] else { panic!("{conditions:?}") };
+    let assigned = conditions.iter().find(|condition| condition["type"] == "IPAssigned").expect("is there");
+    assert_eq!(ready["type"], "Ready");
+    assert!(["status", "reason", "message"].iter().all(|field| ready[field] == assigned[field]), "{conditions:?}");
+
     let parts = [&web["status"]["egressNode"], &last["type"], &last["status"], &last["message"]];
     parts.map(|part| part.as_str().expect("is a text")).join(" ").trim().to_owned()
 }

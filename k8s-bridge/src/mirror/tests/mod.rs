@@ -153,7 +153,7 @@ async fn the_status_is_written_and_says_so_if_the_spec_is_refused() {
         let state = fixture.rest().await;
         let shown = fixture.api.get(&path);
         assert_eq!((&shown["spec"]["egressIP"], state.failures.total()), (&json!(address), 0));
-        assert_eq!(shown["status"]["conditions"].as_array().map(Vec::len), Some(2));
+        assert_eq!(shown["status"]["conditions"].as_array().map(Vec::len), Some(3));
         // Nobody had removed the address.
         assert_eq!(state.repairs, 0);
     }

@@ -66,7 +66,7 @@ pub(super) fn definition() -> Value {
             "egressIPs": described(placed, "All allocated egress IPs and their Nodes, in spec order."),
             "conditions": described(
                 conditions_schema(),
-                "Whether the egress IPs are allocated (IPAllocated) and assigned to Nodes (IPAssigned).",
+                "Whether the egress IPs are allocated (IPAllocated), assigned to Nodes (IPAssigned) and in use (Ready).",
             ),
             "selectedPods": described(
                 integer(),
@@ -86,7 +86,7 @@ pub(super) fn definition() -> Value {
             "name": "Node", "type": "string", "jsonPath": ".status.egressNode",
             "description": "Node that hosts the egress IP",
         },
-        condition_column("Ready", ConditionType::IPAssigned, "status", "Whether every egress IP is assigned to a Node"),
+        condition_column("Ready", ConditionType::Ready, "status", "Whether the Egress gateway hosts every egress IP"),
         {
             "name": "Pods", "type": "integer", "jsonPath": ".status.selectedPods",
             "description": "Number of non-terminated Pods that the Egress applies to",
@@ -95,7 +95,7 @@ pub(super) fn definition() -> Value {
             "name": "EgressIPs", "type": "string", "jsonPath": ".spec.egressIPs",
             "description": "All egress IPs, if there are several",
         })),
-        wide_column(condition_column("Message", ConditionType::IPAssigned, "message", "Nodes that host the egress IPs, or why none does")),
+        wide_column(condition_column("Message", ConditionType::Ready, "message", "Nodes that host the egress IPs, or why none does")),
     ]);
     let names = Names { kind: "Egress", plural: "egresses", singular: "egress", short: Some("eg"), version: "v1beta1" };
     let description = "Egress sets the source IP (SNAT) of traffic that leaves the cluster from the selected Pods.";

@@ -9,7 +9,7 @@ use serde::Serialize;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[cfg_attr(test, derive(serde::Deserialize))]
 pub enum ConditionType {
-    /// Whether the ranges in a pool's spec are in effect.
+    /// Whether the ranges in a pool's spec are in effect, or whether the gateway hosts all IPs of an Egress.
     Ready,
     /// Whether a pool has no free address.
     Exhausted,

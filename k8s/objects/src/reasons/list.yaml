@@ -96,6 +96,23 @@ conditions:
       With the egress gateway: no agent hosts an IP, or its data path is down. This is normal for a moment during a
       failover.
     remedy: If it persists, see the message and [Troubleshooting](../troubleshooting.md).
+  - condition: Ready
+    object: Egress
+    status: "True"
+    reason: Assigned
+    meaning: The egress gateway is on, and `IPAssigned` is true.
+  - condition: Ready
+    object: Egress
+    status: "False"
+    reason: NoGateway
+    meaning: The IPs are allocated and assigned, but no traffic is SNATed, because the egress gateway is off.
+    remedy: Enable the [egress gateway](../egress-gateway.md).
+  - condition: Ready
+    object: Egress
+    status: "False"
+    reason: AssignmentError
+    meaning: The condition `IPAssigned` is false, and has the same message.
+    remedy: See `IPAssigned`.
   - condition: AppliedToAll
     object: Egress
     status: "False"
@@ -502,7 +519,7 @@ events:
   - reason: AnnotationIgnored
     type: Warning
     object: any
-    meaning: An annotation is misspelled, or has no effect on this object.
+    meaning: An annotation is misspelled or has no effect on this object, or an IPAMClaim names no usable network.
     remedy: Fix or move it. See [Annotations](annotations.md).
   - reason: AnnotationMalformed
     type: Warning

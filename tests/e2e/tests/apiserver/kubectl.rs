@@ -66,7 +66,11 @@ async fn tables_show_what_is_free_and_whether_all_is_well() {
     api.create(Kind::Node, &node("node1")).await;
     harness.condition(Kind::Egress, "web", "IPAssigned", "True", "Assigned").await;
     harness.quiescent().await;
-    assert_eq!(columns(&harness, "egresses", "web").await[0], cells("192.0.2.10", "node1", "True"));
+    // Without the Egress gateway, nothing hosts the IP.
+    let why = harness.condition(Kind::Egress, "web", "Ready", "False", "NoGateway").await;
+    let [always, wide] = columns(&harness, "egresses", "web").await;
+    assert_eq!(always, cells("192.0.2.10", "node1", "False"));
+    assert_eq!(wide, row(&[("EgressIPs", Value::Null), ("Message", why["message"].clone())]));
     let [always, _] = columns(&harness, "externalippools", "columns").await;
     assert_eq!(always[3..], row(&[("Free", json!(9)), ("Largest-Free-Run", json!(9)), ("Ready", json!("True"))]));
     harness.end().await;

@@ -87,7 +87,7 @@ async fn an_egress_whose_spec_a_policy_protects_has_a_status_that_says_so() {
     let is_whole = |egress: Option<&Value>| {
         egress.is_some_and(|it| {
             let conditions = it["status"]["conditions"].as_array().map(Vec::len);
-            it["spec"]["egressIP"] == "192.0.2.10" && conditions == Some(2)
+            it["spec"]["egressIP"] == "192.0.2.10" && conditions == Some(3)
         })
     };
     api.until(Kind::Egress, "", "refused", "its address in spec", is_whole).await;
