@@ -125,7 +125,7 @@ impl AbsentOwners<'_> {
     /// reservation. Pods are left to the deletion checks, because agents record new ones during the list.
     pub fn plan_for_vanished_reservations(&self) -> Vec<Action> {
         let mut actions = Vec::new();
-        for (id, row) in self.ledger.tables().reservations().iter() {
+        for (id, row) in self.ledger.tables().reservations() {
             let key = Key::stateful_set(id);
             let has_vanished = self.cache.uid(&key).is_none() && self.is_absent(&key, &row.uid);
             let Some(spec) = &row.spec else { continue };

@@ -87,19 +87,19 @@ spec:
       message: the replicas of Holdfast write only retained volumes of their own PVCs
     - expression: >-
         request.operation != 'CREATE' || (
-          object.metadata.name.startsWith(variables.ownNamespace + '-' + object.spec.claimRef.name + '-')
-          && (has(object.spec.hostPath) ? object.spec.hostPath.path : object.spec.local.path) == variables.localPath
-          && !has(object.spec.mountOptions) && !has(object.metadata.annotations))
+        object.metadata.name.startsWith(variables.ownNamespace + '-' + object.spec.claimRef.name + '-')
+        && (has(object.spec.hostPath) ? object.spec.hostPath.path : object.spec.local.path) == variables.localPath
+        && !has(object.spec.mountOptions) && !has(object.metadata.annotations))
       message: the replicas of Holdfast create volumes only in the directory of their local storage
     - expression: >-
         request.operation != 'UPDATE' || (
-          variables.now.all(field, field == 'persistentVolumeReclaimPolicy'
-            || (field in variables.before && variables.now[field] == variables.before[field]))
-          && variables.before.all(field, field in variables.now)
-          && object.metadata.?labels == oldObject.metadata.?labels
-          && object.metadata.?annotations == oldObject.metadata.?annotations
-          && object.metadata.?finalizers == oldObject.metadata.?finalizers
-          && object.metadata.?ownerReferences == oldObject.metadata.?ownerReferences)
+        variables.now.all(field, field == 'persistentVolumeReclaimPolicy'
+        || (field in variables.before && variables.now[field] == variables.before[field]))
+        && variables.before.all(field, field in variables.now)
+        && object.metadata.?labels == oldObject.metadata.?labels
+        && object.metadata.?annotations == oldObject.metadata.?annotations
+        && object.metadata.?finalizers == oldObject.metadata.?finalizers
+        && object.metadata.?ownerReferences == oldObject.metadata.?ownerReferences)
       message: the replicas of Holdfast change only the reclaim policy of a volume
 ---
 apiVersion: admissionregistration.k8s.io/v1

@@ -107,7 +107,7 @@ fn by_helm(namespace: &str, values: &[&str]) -> BTreeMap<(String, String), Value
         if is_lasting && let Some(annotations) = object["metadata"]["annotations"].as_object_mut() {
             annotations.remove("helm.sh/resource-policy");
         }
-        if is_lasting && object["metadata"]["annotations"] == json!({}) {
+        if is_lasting && [json!({}), Value::Null].contains(&object["metadata"]["annotations"]) {
             object["metadata"].as_object_mut().expect("a map").remove("annotations");
         }
         has_agents || !is_lasting
