@@ -14,6 +14,8 @@ const SOLICITED_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 1, 0xff00, 0
 const OVERRIDE: [u8; 4] = [0x20, 0, 0, 0];
 /// The type and length of the option that has the target's MAC address.
 const TARGET_MAC: [u8; 2] = [2, 1];
+/// The same for the sender's.
+const SOURCE_MAC: [u8; 2] = [1, 1];
 
 /// An ARP announcement (RFC 5227, 2.3), or an unsolicited neighbour advertisement (RFC 4861, 7.2.6).
 pub fn announcement(mac: [u8; 6], address: IpAddr) -> io::Result<Vec<u8>> {
@@ -31,10 +33,27 @@ pub fn probe(mac: [u8; 6], address: IpAddr) -> io::Result<Vec<u8>> {
     match address {
         IpAddr::V4(address) => build_arp_request(mac, [0; 4], address.octets()),
         IpAddr::V6(address) => {
-            let ends = (Ipv6Addr::UNSPECIFIED, SOLICITED_NODES | Ipv6Addr::from_bits(address.to_bits() & 0xff_ffff));
+            let ends = (Ipv6Addr::UNSPECIFIED, solicited_group(address));
             build_icmpv6_multicast(mac, ends, (icmpv6::TYPE_NEIGHBOR_SOLICITATION, [0; 4]), &address.octets())
         }
     }
+}
+
+/// An ordinary ARP request or neighbour solicitation from `source`, which must be of the target's IP family.
+pub fn solicitation(mac: [u8; 6], source: IpAddr, target: IpAddr) -> io::Result<Vec<u8>> {
+    match (source, target) {
+        (IpAddr::V4(source), IpAddr::V4(target)) => build_arp_request(mac, source.octets(), target.octets()),
+        (IpAddr::V6(source), IpAddr::V6(target)) => {
+            let ends = (source, solicited_group(target));
+            let body = [&target.octets()[..], &SOURCE_MAC, &mac].concat();
+            build_icmpv6_multicast(mac, ends, (icmpv6::TYPE_NEIGHBOR_SOLICITATION, [0; 4]), &body)
+        }
+        _ => Err(io::Error::other("the source and the target are in different IP families")),
+    }
+}
+
+fn solicited_group(address: Ipv6Addr) -> Ipv6Addr {
+    SOLICITED_NODES | Ipv6Addr::from_bits(address.to_bits() & 0xff_ffff)
 }
 
 /// The sender's IP and MAC address in an ARP packet.
