@@ -65,6 +65,9 @@ The user's own ConfigMap can get one at any time, so only manageNetworks without
 {{- if $values.agent.egressCilium }}
   {{- if not $values.agent.egressGateway }}{{ fail "agent.egressCilium requires agent.egressGateway=true" }}{{ end }}
   {{- $_ := set $values.agent "options" (merge (dict) $values.agent.options (dict "HOLDFAST_EGRESS_CILIUM" "true")) }}
+  {{- if or (eq (int $values.replicas) 1) (regexMatch "^([12]s|[12]?[0-9]{1,3}ms)$" (toString (get $values.options "HOLDFAST_EGRESS_LEASE"))) }}
+    {{- include "holdfast.warn" (list . "with agent.egressCilium, egress IPs are dropped whenever there is no leader for a lease.\nUse three replicas, and a lease of 3s or more.") }}
+  {{- end }}
 {{- end }}
 {{- if eq (dig "egressAfterRemoval" "pass" $values.agent) "drop" }}
   {{- $_ := set $values.agent "options" (merge (dict) $values.agent.options (dict "HOLDFAST_EGRESS_AFTER_REMOVAL" "drop")) }}

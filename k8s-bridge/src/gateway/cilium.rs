@@ -11,11 +11,13 @@ use holdfast_k8s_objects::cilium::EGRESS_PREFIX;
 use holdfast_k8s_objects::opaque_fields::OpaqueFields;
 use holdfast_k8s_objects::{CiliumPolicy, Object};
 use holdfast_k8s_status::{Realisations, Realised};
+use holdfast_k8s_translate::annotations::HOSTED_SINCE;
 use holdfast_k8s_translate::{CiliumRequest, is_managed_policy, parse_cilium_request};
 use holdfast_statemachine::command::{DeleteEgress, EgressItem, PutEgress};
 use holdfast_statemachine::owner_kind::EgressOwner;
 use holdfast_statemachine::row::{CoolingRow, EgressItemRow, EgressRow, Holder};
 use holdfast_statemachine::{Ledger, Name, PoolId, PoolKind, Source, Waiting, pool_spec, rules};
+use jiff::Timestamp;
 use serde_json::{Value, json};
 
 /// Cilium selects Nodes only by labels.
@@ -134,7 +136,7 @@ pub fn plan_egresses<'a>(ledger: &Ledger, policies: &[&'a CiliumPolicy]) -> Vec<
         );
         if names.insert(name.clone()) {
             let items = vec![EgressItem { pool: Some(request.pool), address: request.address }];
-            let created = policy.metadata.creation_timestamp.map(jiff::Timestamp::as_second);
+            let created = policy.metadata.creation_timestamp.map(Timestamp::as_second);
             let rest = OpaqueFields::default().to_text();
             planned.push((*policy, PutEgress { name, uid, created, plural: false, items, rest }));
         }
@@ -220,6 +222,25 @@ pub fn compute_gateway_update(
         gateway["egressIP"] = json!(address);
     }
     ((!is_current).then_some(gateway), error)
+}
+
+/// The value of `holdfast.dev/hosted-since` for a policy whose IP is hosted, and whether the policy has another.
+///
+/// Cilium looks for an IP only when a policy or a Node changes. So the policy must change even if the IP returns to the
+/// same Node, as after a lapsed lease. A new leader may know only an earlier time, which changes nothing.
+pub(crate) fn compute_hosted_since(
+    ledger: &Ledger,
+    live: &Live,
+    realised: impl Fn(&Name) -> Option<Realisations>,
+) -> Option<(Timestamp, bool)> {
+    let policy = as_policy(live)?;
+    let (egress, _) = find_egress(ledger, policy, &resolve_request(ledger, policy)?)?;
+    let states = realised(egress)?;
+    let (_, address) = find_host(ledger, policy, egress, &states).ok()??;
+
+    let since = Timestamp::from_millisecond(states.get(&address)?.since.try_into().ok()?).ok()?;
+    let written = policy.metadata.annotations.get(HOSTED_SINCE).and_then(|text| text.parse::<Timestamp>().ok());
+    Some(written.filter(|written| *written >= since).map_or((since, true), |written| (written, false)))
 }
 
 /// The selector of the Node that has confirmed the IP of a policy's Egress, and that IP.

@@ -251,14 +251,20 @@ impl Tracker {
         match watch_event {
             WatchEvent::Version { live, labels } => match &live.object {
                 Ok(Object::Namespace(it)) => self.selection.put_namespace(it.metadata.name.clone(), labels),
-                Ok(Object::Node(node)) => self.cluster.put_node(node),
+                Ok(Object::Node(node)) => {
+                    self.cluster.put_node(node);
+                    self.view.put_network_state(self.source, &node.metadata.name, node.has_unready_network());
+                }
                 Ok(Object::Pod(pod)) => self.handle_pod(&live.uid, pod, labels),
                 Ok(Object::Egress(egress)) => self.handle_egress(&egress.metadata.name, Some(egress)),
                 _ => {}
             },
             WatchEvent::Gone { key, uid } => match key.kind {
                 Kind::Namespace => self.selection.delete_namespace(&key.name),
-                Kind::Node => self.cluster.delete_node(&key.name),
+                Kind::Node => {
+                    self.cluster.delete_node(&key.name);
+                    self.view.put_network_state(self.source, &key.name, false);
+                }
                 Kind::Pod => {
                     self.selection.delete_pod(&uid);
                     self.handle_host_network_pod(key, &uid, None);

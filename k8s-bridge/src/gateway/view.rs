@@ -67,6 +67,9 @@ struct Subscription {
     /// The source's BGP configuration for each Node, and the Nodes for which it has changed.
     speakers: BTreeMap<Name, SpeakerConfig>,
     changed_speakers: BTreeSet<Name>,
+    /// The Nodes whose CNI says that it is not ready, and whether the subscriber has had them.
+    unready_networks: BTreeSet<Name>,
+    has_unready_networks: bool,
     exclusion_reasons: BTreeMap<Name, String>,
     warnings: Option<mpsc::Sender<(Name, String)>>,
 }
@@ -78,6 +81,7 @@ impl GatewayView {
         let (sender, receiver) = mpsc::unbounded_channel();
         let mut subscription = self.subscription.lock();
         subscription.updates = Some(sender);
+        subscription.has_unready_networks = false;
         subscription.has_snapshot = false;
         self.subscribed.send_replace(());
         receiver
@@ -153,6 +157,25 @@ impl GatewayView {
         std::mem::take(&mut self.subscription.lock().changed_speakers)
     }
 
+    /// The Nodes whose CNI says that it is not ready, if they have changed since the last call.
+    pub fn take_unready_networks(&self) -> Option<BTreeSet<Name>> {
+        let mut subscription = self.subscription.lock();
+        (!std::mem::replace(&mut subscription.has_unready_networks, true))
+            .then(|| subscription.unready_networks.clone())
+    }
+
+    /// Records whether a Node's CNI says that it is not ready, unless the source has ended.
+    pub(super) fn put_network_state(&self, source: u64, node: &Name, is_unready: bool) {
+        let mut subscription = self.subscription.lock();
+        if subscription.source != source {
+            return;
+        }
+
+        let nodes = &mut subscription.unready_networks;
+        let has_changed = if is_unready { nodes.insert(node.clone()) } else { nodes.remove(node) };
+        subscription.has_unready_networks &= !has_changed;
+    }
+
     /// Changes or removes the BGP configuration of some Nodes, unless the source has ended.
     pub(super) fn put_speakers(&self, source: u64, changes: Vec<(Name, Option<SpeakerConfig>)>) {
         let mut subscription = self.subscription.lock();
@@ -221,6 +244,8 @@ impl Drop for Source {
         subscription.source += 1;
         subscription.queries = PodQueries::default();
         subscription.speakers.clear();
+        subscription.unready_networks.clear();
+        subscription.has_unready_networks = false;
         subscription.exclusion_reasons.clear();
         subscription.has_snapshot = false;
     }

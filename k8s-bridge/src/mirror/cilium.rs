@@ -1,12 +1,13 @@
 //! Writes the gateway of a Cilium policy.
 
 use holdfast_k8s_client::Live;
+use serde_json::json;
 use tokio::time::Instant;
 
 use super::pass::{Next, Part, Pass};
 use super::requests::{Failure, apply_gateway};
 use crate::gateway::GatewayStatus;
-use crate::gateway::cilium::{as_policy, compute_gateway_update};
+use crate::gateway::cilium::{as_policy, compute_gateway_update, compute_hosted_since};
 use crate::ledger::term_ledger::TermLedger;
 
 /// The most writes in one pass while they fail with conflicts.
@@ -18,6 +19,12 @@ pub async fn write_gateway<M: Default>(ledger: &TermLedger, gateway: &GatewaySta
         let Some(live) = pass.newest_version() else { return Next::Gone };
         let (update, _) =
             ledger.read(|ledger| compute_gateway_update(ledger, &live, |egress| gateway.realised(egress)));
+        let hosted_since = ledger.read(|ledger| compute_hosted_since(ledger, &live, |egress| gateway.realised(egress)));
+        let update = update.or_else(|| {
+            let present =
+                &as_policy(&live).filter(|_| hosted_since.is_some_and(|(_, is_new)| is_new))?.spec.egress_gateway;
+            Some(json!({"nodeSelector": present.node_selector, "egressIP": present.address()?}))
+        });
         let Some(update) = update else {
             pass.state.spec_refusal = None;
             return Next::UpToDate;
@@ -27,7 +34,9 @@ pub async fn write_gateway<M: Default>(ledger: &TermLedger, gateway: &GatewaySta
         if let Some(at) = refused_until.or_else(|| pass.reserve_write(Part::Spec, now)) {
             return Next::At(at);
         }
-        match apply_gateway(&pass.context.objects.client, &pass.key, &live, update).await {
+        match apply_gateway(&pass.context.objects.client, &pass.key, &live, update, hosted_since.map(|(time, _)| time))
+            .await
+        {
             // The placement may have changed meanwhile, so the loop looks again.
             Ok(written) => {
                 pass.state.reset_backoff();

@@ -9,6 +9,7 @@ use holdfast_k8s_client::{
 };
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::{FIELD_MANAGER, Kind};
+use holdfast_k8s_translate::annotations::HOSTED_SINCE;
 use kube::api::{Patch, PatchParams, PostParams};
 use kube::{Api, Client, Resource};
 use serde::Serialize;
@@ -113,12 +114,21 @@ pub async fn patch_annotation(
 
 /// Applies `spec.egressGateway` to a Cilium policy, if the policy still has this version. So the late request of a deposed
 /// leader cannot overwrite its successor's, nor create a deleted policy again.
-pub async fn apply_gateway(client: &Client, key: &Key, live: &Live, gateway: Value) -> Result<Arc<Live>, Failure> {
+pub async fn apply_gateway(
+    client: &Client,
+    key: &Key,
+    live: &Live,
+    gateway: Value,
+    hosted_since: Option<jiff::Timestamp>,
+) -> Result<Arc<Live>, Failure> {
     let mut policy = json!({
         "apiVersion": key.kind.api_version(),
         "kind": key.kind.name(),
         "metadata": {"name": key.name, "uid": live.uid, "resourceVersion": live.resource_version},
     });
+    if let Some(time) = hosted_since {
+        policy["metadata"]["annotations"] = json!({HOSTED_SINCE: time.to_string()});
+    }
     if gateway != json!({}) {
         policy["spec"]["egressGateway"] = gateway;
     }

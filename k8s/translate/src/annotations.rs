@@ -79,6 +79,8 @@ pub const IMPORT: &str = "holdfast.dev/import";
 pub const EXTERNAL_IP_POOL: &str = "holdfast.dev/external-ip-pool";
 /// The egress IP of a Cilium policy.
 pub const EGRESS_IP: &str = "holdfast.dev/egress-ip";
+/// The time since which a Node has hosted the IP of a Cilium policy. The controller writes it.
+pub const HOSTED_SINCE: &str = "holdfast.dev/hosted-since";
 
 /// The maximum length of a Namespace selector, in bytes.
 pub const SELECTOR_MAX: usize = 1_024;
@@ -108,7 +110,7 @@ pub fn names() -> impl Iterator<Item = &'static str> {
 
 /// Every supported annotation, with its valid locations and their description. Fixed addresses are valid on Pods only
 /// for Antrea's agents, so that they cause no warning in mode `antrea`.
-const SUPPORTED: [(&str, &[Site], &str); 26] = [
+const SUPPORTED: [(&str, &[Site], &str); 27] = [
     (
         POOLS,
         &[Site::PodTemplate, Site::Object(Kind::Pod), Site::Object(Kind::Namespace)],
@@ -147,6 +149,7 @@ const SUPPORTED: [(&str, &[Site], &str); 26] = [
     (ALLOWED_POOLS, &[Site::Object(Kind::Namespace)], "Namespaces"),
     (EXTERNAL_IP_POOL, &[Site::Object(Kind::CiliumPolicy)], "CiliumEgressGatewayPolicies"),
     (EGRESS_IP, &[Site::Object(Kind::CiliumPolicy)], "CiliumEgressGatewayPolicies"),
+    (HOSTED_SINCE, &[Site::Object(Kind::CiliumPolicy)], "CiliumEgressGatewayPolicies"),
 ];
 
 fn split_prefix(name: &str) -> Option<(&str, &str)> {

@@ -21,7 +21,7 @@ const LAST_VALID: &str = "the last valid value";
 const REFUSED: &str = "the last valid version of the whole Egress";
 const POOLS: &str = "IPPool, ExternalIPPool";
 
-pub const ALL: [Annotation; 26] = [
+pub const ALL: [Annotation; 27] = [
     Annotation {
         name: annotations::POOLS,
         examples: &["pods", "pods,six"],
@@ -222,6 +222,14 @@ pub const ALL: [Annotation; 26] = [
         text: "Which IP of that pool it gets. Policies with the same IP share it.",
         default: "its `egressIP` if that is in the pool, or else any",
         fallback: "the IP that the policy has",
+    },
+    Annotation {
+        name: annotations::HOSTED_SINCE,
+        examples: &[],
+        objects: "Holdfast writes it on CiliumEgressGatewayPolicies",
+        text: "When a Node began to host the policy's IP. Its change makes Cilium look for the IP again.",
+        default: "none",
+        fallback: "it is replaced",
     },
     Annotation {
         name: annotations::ROUTER_ID,

@@ -168,13 +168,13 @@ conditions:
     object: Egress
     status: "False"
     reason: Filtered
-    meaning: New connections stop on their Pods' Node, or a few on the Egress Node.
-    remedy: Unless a NetworkPolicy is meant to deny them, add the [firewall rules](../reference/egress-gateway.md#firewalls).
+    meaning: New connections stop on their Pods' Node, or some on the Egress Node while others pass.
+    remedy: Unless a NetworkPolicy or a firewall is meant to deny the destination in the message, add the [firewall rules](../reference/egress-gateway.md#firewalls).
   - condition: TrafficPasses
     object: Egress
     status: "False"
     reason: Unanswered
-    meaning: New connections leave, but none is answered. The condition is absent while no fault is measured.
+    meaning: New TCP connections leave, but none is answered. The condition is absent while no fault is measured.
     remedy: Check the server, the firewalls on the way, and the route back to the egress IP.
   - condition: SpecWritten
     object: Egress
