@@ -1,7 +1,8 @@
-//! Gateway computations that the leader and the agents share: port blocks, route digests and witness keys.
+//! Gateway computations that the leader and the agents share: port blocks, hand-overs, route digests and witness keys.
 
 use std::fmt;
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use prost::Message;
 use ring::hmac;
@@ -12,6 +13,64 @@ use crate::v1;
 pub const PORT_DEPTH_MAX: u32 = 11;
 /// The upper half of the ports, which belongs to no Pod. An Egress Node uses one half of this block.
 pub const SHARED_BLOCK: u32 = 3;
+
+/// The most connections that one message hands over.
+pub const HAND_OVER_MAX: u32 = 150_000;
+/// The same for release 0.3.0 and earlier, and for a hand-over that is repeated on a new stream. A larger one may be the
+/// reason why the last stream timed out, and a second timeout would cost the Node its lease.
+pub const SMALL_HAND_OVER_MAX: usize = 30_000;
+/// The largest report of an agent. A connection of IPv6 takes up to 120 bytes, and all else fits into 4 MiB.
+pub const REPORT_BYTES_MAX: usize = (4 << 20) + 120 * HAND_OVER_MAX as usize;
+/// How long exported connections are kept for their next Node. After that, the IP is probed for as after a failure.
+pub const HAND_OVER_LIFETIME: Duration = Duration::from_secs(15);
+
+/// Whether a connection is of UDP, or of TCP and has not been closed from both ends (`enum tcp_conntrack`).
+pub fn is_live(connection: &v1::TrackedConnection) -> bool {
+    connection.protocol != 6 || (1..=5).contains(&connection.tcp_state)
+}
+
+/// Whether a port belongs to a block.
+pub fn is_in_block(port: u16, block: u32) -> bool {
+    SourcePorts::of(block).is_some_and(|ports| ports.range_with(port).is_some())
+}
+
+/// Shortens the hand-overs until all fit into `limit`: closed connections go first, and then those of the busiest IPs.
+/// One that loses a live connection on a shared port is marked as incomplete. Returns how many each has lost.
+///
+/// Each hand-over must have its live connections first.
+pub fn limit_hand_overs(hand_overs: &mut [v1::HandOver], limit: usize) -> Vec<usize> {
+    let live: Vec<usize> = hand_overs.iter().map(|it| it.connections.partition_point(is_live)).collect();
+    let closed: Vec<usize> = hand_overs.iter().zip(&live).map(|(it, live)| it.connections.len() - live).collect();
+
+    let mut room = limit;
+    let kept_live = share_room(&live, &mut room);
+    let kept_closed = share_room(&closed, &mut room);
+
+    let is_needed = |it: &v1::TrackedConnection| {
+        is_live(it) && it.source_port.try_into().is_ok_and(|port| is_in_block(port, SHARED_BLOCK))
+    };
+    let cut = |(index, hand_over): (usize, &mut v1::HandOver)| {
+        let lost = hand_over.connections.split_off(kept_live[index] + kept_closed[index]);
+        if lost.iter().any(is_needed) {
+            hand_over.shared_block = Some(0);
+        }
+        lost.len()
+    };
+    hand_overs.iter_mut().enumerate().map(cut).collect()
+}
+
+/// Meets the smallest demands first, and divides the rest of the room equally.
+fn share_room(demands: &[usize], room: &mut usize) -> Vec<usize> {
+    let mut order: Vec<usize> = (0..demands.len()).collect();
+    order.sort_by_key(|index| demands[*index]);
+
+    let mut shares = vec![0; demands.len()];
+    for (remaining, index) in (1..=demands.len()).rev().zip(order) {
+        shares[index] = demands[index].min(*room / remaining);
+        *room -= shares[index];
+    }
+    shares
+}
 
 /// The value of a route in `RouteDigests`.
 pub fn digest_route(route: &v1::PodRoute) -> u64 {
@@ -69,4 +128,37 @@ fn the_blocks_of_one_depth_divide_the_ports() {
         assert!(blocks.flat_map(|it| it.privileged).eq(1..1024), "{depth}");
     }
     assert_eq!([0, 2 << PORT_DEPTH_MAX].map(SourcePorts::of), [None, None]);
+}
+
+#[test]
+fn a_busy_ip_does_not_crowd_out_the_connections_of_another() {
+    let connection =
+        |tcp_state| v1::TrackedConnection { protocol: 6, source_port: 40_000, tcp_state, ..Default::default() };
+    let of_size = |(live, closed)| v1::HandOver {
+        connections: [vec![connection(3); live], vec![connection(7); closed]].concat(),
+        shared_block: Some(6),
+        ..Default::default()
+    };
+    let mut hand_overs = [(500, 0), (10, 900), (60, 0)].map(of_size);
+
+    assert_eq!(limit_hand_overs(&mut hand_overs, 600), [0, 870, 0]);
+    assert!(hand_overs.iter().all(|it| it.shared_block() == 6));
+    assert_eq!(limit_hand_overs(&mut hand_overs, 150), [420, 30, 0]);
+    assert_eq!(hand_overs.map(|it| (it.connections.len(), it.shared_block())), [(80, 0), (10, 6), (60, 6)]);
+}
+
+#[test]
+fn the_largest_hand_over_fits_into_a_report() {
+    let longest = std::net::SocketAddr::from(([0xffff; 8], u16::MAX)).to_string();
+    let connection = v1::TrackedConnection {
+        protocol: 17,
+        pod: longest.clone(),
+        server: longest,
+        source_port: u16::MAX.into(),
+        timeout_seconds: u32::MAX,
+        tcp_state: 9,
+    };
+
+    let size = v1::HandOver { connections: vec![connection], ..Default::default() }.encoded_len();
+    assert!(size * HAND_OVER_MAX as usize + (4 << 20) <= REPORT_BYTES_MAX, "{size}");
 }

@@ -21,6 +21,7 @@ pub fn compute_changes(
     agents: &BTreeMap<Name, Agent>,
     health: &Health,
     needs: &RequiredFeatures,
+    unready_networks: &BTreeSet<Name>,
     now: Instant,
 ) -> Vec<(Name, BTreeSet<Name>)> {
     let mut wanted: BTreeMap<_, _> = placements.exclusions.keys().map(|node| (node.clone(), BTreeSet::new())).collect();
@@ -33,7 +34,8 @@ pub fn compute_changes(
     for pool in &placements.pools {
         let unsupported =
             needs.find_unsupported_nodes(pool, placements, agents, |node| health.latest_report(node).is_some());
-        for node in select_excluded_nodes(pool, placements, agents, health, &unsupported, &mut loads, now)
+        let unwanted = Unwanted { unsupported: &unsupported, unready_networks };
+        for node in select_excluded_nodes(pool, placements, agents, health, &unwanted, &mut loads, now)
             .into_iter()
             .chain(unsupported)
         {
@@ -45,30 +47,45 @@ pub fn compute_changes(
     wanted.into_iter().take(PutExclusions::MAX).collect()
 }
 
+/// The Nodes that should get no IP of a pool, for reasons that their agents do not report as faults.
+struct Unwanted<'a> {
+    unsupported: &'a BTreeSet<&'a Name>,
+    unready_networks: &'a BTreeSet<Name>,
+}
+
 fn select_excluded_nodes<'a>(
     pool: &Pool,
     placements: &'a Placements,
     agents: &BTreeMap<Name, Agent>,
     health: &Health,
-    unsupported: &BTreeSet<&Name>,
+    unwanted: &Unwanted,
     loads: &mut BTreeMap<&'a Name, usize>,
     now: Instant,
 ) -> Vec<&'a Name> {
     let (mut faulty, mut cordoned, mut others) = (Vec::new(), Vec::new(), Vec::new());
     for (node, host) in placements.nodes.iter().filter(|(_, it)| !it.is_drained && pool.selector.matches(&it.labels)) {
-        let Some(agent) = agents.get(node).filter(|agent| agent.may_host_ips() && !unsupported.contains(node)) else {
+        let Some(agent) = agents.get(node).filter(|agent| agent.may_host_ips() && !unwanted.unsupported.contains(node))
+        else {
             continue;
         };
         let was_excluded = || placements.exclusions.get(node).is_some_and(|it| it.contains(&pool.name));
-        // An agent that restarts has not checked its Node yet.
+        let lacks_gateway = health.lacks_gateway(node, &pool.name);
         let is_faulty = match health.latest_report(node) {
+            // A new leader has not seen a lost gateway for long enough.
+            Some(_) if lacks_gateway && was_excluded() => true,
             Some(_) => health.find_pool_fault(node, &pool.name, now).is_some(),
+            // An agent that restarts has not checked its Node yet.
             None => !host.is_cordoned && !agent.is_of_earlier_release() && was_excluded(),
         };
-        match (is_faulty, host.is_cordoned) {
+        // A CNI's agent restarts without disturbing traffic, so the Node's present IPs stay.
+        let hosts_pool =
+            || placements.list_placed().any(|(it, host)| host == node && it.pool.as_ref() == Some(&pool.name));
+        let takes_no_ips = host.is_cordoned || (unwanted.unready_networks.contains(node) && !hosts_pool());
+
+        match (is_faulty, takes_no_ips) {
             (true, _) => faulty.push(node),
             (false, true) => cordoned.push(node),
-            (false, false) if agent.accepts_new_ips() => others.push((node, host.capacity)),
+            (false, false) if agent.accepts_new_ips() && !lacks_gateway => others.push((node, host.capacity)),
             (false, false) => {}
         }
     }

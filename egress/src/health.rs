@@ -12,6 +12,9 @@ const REPORT_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Missed probes count against the tunnel once the agents at both ends have reported for this long.
 const SETTLE_TIME: Duration = Duration::from_secs(4);
 
+/// An agent notices within 7 s that its gateway is gone or back. After this long, the others have noticed too.
+const GATEWAY_SETTLE_TIME: Duration = Duration::from_secs(8);
+
 /// How many Nodes must confirm a fault before another Node loses its IPs.
 const CONFIRMATIONS_MIN: usize = 2;
 
@@ -23,6 +26,16 @@ struct Report {
     steady_since: Instant,
     /// The time at which each peer in `health.unreached` was first reported.
     unreachable_since: HashMap<String, Instant>,
+    /// The time since which the gateway of each pool in `health.gateway_faults` has answered, or has not.
+    gateway_since: HashMap<String, Instant>,
+}
+
+impl Report {
+    /// The time since which a pool's gateway has been in this state, if it is.
+    fn find_gateway_state(&self, pool: &str, answers: bool) -> Option<Instant> {
+        self.health.gateway_faults.get(pool).filter(|fault| fault.is_empty() == answers)?;
+        self.gateway_since.get(pool).copied()
+    }
 }
 
 /// The latest health report of each Node. Older agents send none, and answer no probes.
@@ -58,6 +71,11 @@ impl Health {
         let since =
             |peer: &String| before.as_ref().and_then(|it| it.unreachable_since.get(peer)).copied().unwrap_or(now);
         let unreachable_since = health.unreached.iter().map(|peer| (peer.clone(), since(peer))).collect();
+        let gateway_since = health.gateway_faults.iter().map(|(pool, fault)| {
+            let since = before.as_ref().and_then(|it| it.find_gateway_state(pool, fault.is_empty()));
+            (pool.clone(), since.unwrap_or(now))
+        });
+        let gateway_since = gateway_since.collect();
         let has_changed = before.is_none_or(|it| it.health != health);
         self.reports.insert(
             node.clone(),
@@ -67,6 +85,7 @@ impl Health {
                 expires: now + idle + REPORT_TIMEOUT,
                 steady_since,
                 unreachable_since,
+                gateway_since,
             },
         );
         has_changed
@@ -85,7 +104,8 @@ impl Health {
 
     /// Whether any Node reports a fault. Their effects depend on the time and on the Pods.
     pub fn has_faults(&self) -> bool {
-        self.faulty_nodes().next().is_some()
+        let lacks_gateway = |it: &Report| it.health.gateway_faults.values().any(|fault| !fault.is_empty());
+        self.faulty_nodes().next().is_some() || self.reports.values().any(lacks_gateway)
     }
 
     /// The Nodes whose Pods may be unable to reach an Egress Node.
@@ -139,9 +159,26 @@ impl Health {
         let on_lan = self.conflicting_lan(node, pool).filter(|lan| lan.is_confirmed);
         let unserved =
             self.latest_report(node)?.unserved_pools.get(pool).cloned().or_else(|| on_lan.map(describe_lan_conflict));
-        unserved.or_else(|| {
+        unserved.or_else(|| self.find_gateway_fault(node, pool, now).cloned()).or_else(|| {
             self.is_isolated(node, now).then(|| self.describe_tunnel_fault(node, &self.unreachable_peers(node, now)))
         })
+    }
+
+    /// Whether a pool's gateway does not answer a Node, for however long.
+    pub fn lacks_gateway(&self, node: &str, pool: &str) -> bool {
+        self.reports.get(node).is_some_and(|it| it.find_gateway_state(pool, false).is_some())
+    }
+
+    /// The fault of a Node that has lost a pool's gateway while another Node reaches its own. If all have lost it, a move
+    /// would not help.
+    fn find_gateway_fault(&self, node: &str, pool: &str, now: Instant) -> Option<&String> {
+        let has_settled = |report: &Report, answers: bool| {
+            report.find_gateway_state(pool, answers).is_some_and(|since| now >= since + GATEWAY_SETTLE_TIME)
+        };
+
+        let own = self.reports.get(node).filter(|it| has_settled(it, false))?;
+        let is_alone = self.reports.values().any(|it| now < it.expires && has_settled(it, true));
+        own.health.gateway_faults.get(pool).filter(|_| is_alone)
     }
 
     /// The LAN that contains a pool which this Node would advertise by BGP. Hosts on that LAN could not resolve such an
@@ -173,7 +210,9 @@ impl Health {
     /// The Node's problems that an operator should fix.
     pub fn warnings(&self, node: &str, now: Instant) -> Vec<String> {
         let Some(health) = self.latest_report(node) else { return Vec::new() };
-        let unserved = health.unserved_pools.iter();
+        let gateways =
+            health.gateway_faults.keys().filter_map(|pool| Some((pool, self.find_gateway_fault(node, pool, now)?)));
+        let unserved = health.unserved_pools.iter().chain(gateways);
         let unserved = unserved.map(|(pool, why)| format!("cannot host egress IPs of pool {pool}: {why}"));
         let routed = health.routed_pools.iter().filter_map(|pool| {
             let lan = self.conflicting_lan(node, pool)?;
@@ -259,4 +298,28 @@ fn the_old_report_of_an_idle_agent_proves_no_tunnel_fault() {
     assert!(health.unreachable_peers("idle", at(24)).is_empty(), "the other agent was down then");
     hear(health, "idle", &["host"], 24);
     assert_eq!(health.unreachable_peers("idle", at(24)), ["host"]);
+}
+
+#[test]
+fn a_lost_gateway_counts_only_against_a_node_that_is_alone_in_that() {
+    let start = Instant::now();
+    let seconds_at_fault = |host: std::ops::Range<u64>, other: std::ops::Range<u64>| {
+        let mut health = Health::default();
+        let mut found = Vec::new();
+        for second in 0..60 {
+            let now = start + Duration::from_secs(second);
+            for (node, outage) in [("host", &host), ("other", &other)] {
+                let fault = if outage.contains(&second) { "no answer" } else { "" };
+                let gateway_faults = [("p".to_owned(), fault.to_owned())].into();
+                let report = v1::NodeHealth { gateway_faults, ..Default::default() };
+                health.handle_report(&node.into(), report, Duration::ZERO, now);
+            }
+            found.extend(health.find_pool_fault("host", "p", now).map(|_| second));
+        }
+        found
+    };
+
+    assert_eq!(seconds_at_fault(20..31, 0..0), [28, 29, 30]);
+    // The other Node notices the loss later, and the return sooner.
+    assert_eq!(seconds_at_fault(20..50, 26..44), [0; 0]);
 }

@@ -16,8 +16,11 @@ pub const IDLE_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a stopping witness is kept waiting for a set without it. The agent waits 4 s for its shutdown ack.
 const WITNESS_HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Exporting many connections may take longer than a short lease.
+/// How long a Node has to close its fence for an IP, unless the lease is longer. An agent of 0.3.0 or earlier must also
+/// export the connections in this time.
 const RELEASE_TIMEOUT_MIN: Duration = Duration::from_secs(3);
+/// How long a move waits for the connections of an IP whose fence has closed.
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub fn to_millis(duration: Duration) -> Millis {
     duration.as_millis().try_into().unwrap_or(Millis::MAX)
@@ -26,6 +29,27 @@ pub fn to_millis(duration: Duration) -> Millis {
 /// The lease duration plus the leader's safety margin, which covers 4 % of clock drift.
 pub fn with_margin(lease: Duration) -> Duration {
     lease + (lease / 25).max((lease / 6).min(Duration::from_millis(500)))
+}
+
+type Carried = BTreeMap<IpAddr, v1::CarriedAddress>;
+
+/// Whether an assignment is a later placement of the same IP for the same Egress.
+fn is_continued_by(before: &v1::Assignment, now: &v1::Assignment) -> bool {
+    before.egress == now.egress && before.epoch != now.epoch && before.epoch != 0 && now.epoch != 0
+}
+
+fn is_released(carried: &Carried, address: &IpAddr) -> bool {
+    carried.get(address).is_some_and(|it| it.is_released)
+}
+
+/// A Node that does not close its fence for an IP in time gets no more leases, so it loses the IP anyway.
+fn is_release_overdue(
+    unreleased: &BTreeMap<IpAddr, Instant>,
+    is_closed: impl Fn(&IpAddr) -> bool,
+    lease: Duration,
+    now: Instant,
+) -> bool {
+    unreleased.iter().any(|(address, since)| now > *since + lease.max(RELEASE_TIMEOUT_MIN) && !is_closed(address))
 }
 
 /// The machine ID and boot ID of an agent.
@@ -60,16 +84,16 @@ pub struct Agent {
     assignments: BTreeMap<IpAddr, v1::Assignment>,
     /// The reported IPs that are no longer assigned, each with the time since which it is due for release.
     unreleased: BTreeMap<IpAddr, Instant>,
-    /// The IPs that it has hosted without interruption since before a restore, with the epochs that they had then.
+    /// The IPs whose epoch has changed while it hosted them, as in a restore, with the epochs that they had before.
     pub inherited: BTreeMap<IpAddr, u64>,
     /// The hosted IPs in the last report.
-    pub carried: BTreeMap<IpAddr, v1::CarriedAddress>,
+    pub carried: Carried,
     pub own_addresses: BTreeSet<IpAddr>,
     pub error: String,
     /// Whether the agent would send the frames of a VLAN's IP untagged.
     pub ignores_vlans: bool,
-    /// The assigned IPs whose conntrack entries were handed over to this Node.
-    pub handed_over: BTreeSet<IpAddr>,
+    /// The IPs that move away from it, as in `Assignments.awaited_hand_overs`.
+    departures: BTreeMap<String, u64>,
     activity: Activity,
     stream: Option<Stream>,
 }
@@ -87,7 +111,6 @@ struct Stream {
     last_order: u64,
     last_assignment_order: u64,
     has_new_assignments: bool,
-    hand_overs: Vec<v1::HandOver>,
     /// The key and duration of the lease that the last report requested, until it is granted.
     pending_lease: Option<(u32, Duration)>,
     stopping_since: Option<Instant>,
@@ -122,7 +145,7 @@ impl Agent {
             carried: BTreeMap::new(),
             error: String::new(),
             ignores_vlans: false,
-            handed_over: BTreeSet::new(),
+            departures: BTreeMap::new(),
             activity: Activity::Awake,
             stream: None,
         }
@@ -195,6 +218,11 @@ impl Agent {
         is_idle
     }
 
+    /// Requests a heartbeat without changing any deadline.
+    pub fn request_report(&mut self) {
+        self.stream.iter_mut().for_each(|stream| stream.needs_heartbeat = true);
+    }
+
     /// Marks the agent idle once every lease from before this term has ended. It holds no IP, but keeps its session.
     pub fn presume_idle(&mut self, now: Instant) {
         (self.may_hold, self.activity, self.lost_at) =
@@ -224,6 +252,17 @@ impl Agent {
         self.assignments.get(&address).is_some_and(|it| it.epoch == epoch)
             || (self.carried.get(&address).is_some_and(|it| it.epoch == epoch)
                 && self.may_hold.as_ref().is_some_and(|held| held.contains(&address)))
+    }
+
+    pub fn assignment_of(&self, address: IpAddr) -> Option<&v1::Assignment> {
+        self.assignments.get(&address)
+    }
+
+    /// The last report of an IP, if it is about this assignment, or about an earlier one that this continues.
+    pub fn find_carried(&self, address: IpAddr, assignment: &v1::Assignment) -> Option<&v1::CarriedAddress> {
+        let continues = self.inherited.contains_key(&address)
+            || self.assignments.get(&address).is_some_and(|it| is_continued_by(it, assignment));
+        self.carried.get(&address).filter(|it| it.epoch == assignment.epoch || continues)
     }
 
     pub fn has_stream(&self) -> bool {
@@ -281,29 +320,37 @@ impl Agent {
         is_leaving: bool,
         now: Instant,
     ) -> bool {
-        let is_release_overdue = self.is_release_overdue(options.lease, now);
         let Some(stream) = &mut self.stream else { return false };
         let lease = options.lease;
         stream.is_of_earlier_release = report.witness.is_none();
-        (self.error, self.ignores_vlans) = (report.trouble, !report.supports_vlans);
-        if report.lease == 0 || is_release_overdue {
+        self.error = report.trouble;
+        self.ignores_vlans = !report.supports_vlans;
+        if report.lease == 0 {
             return false;
         }
-        let activity = std::mem::replace(&mut self.activity, Activity::Awake);
-        if activity != Activity::Awake {
-            (self.lost_at, stream.needs_heartbeat) = (now + with_margin(lease), false);
-        }
+
         let carried: BTreeMap<IpAddr, _> =
             report.carried.into_iter().filter_map(|it| Some((it.address.parse().ok()?, it))).collect();
-        let own_addresses = report.own_addresses.iter().filter_map(|it| it.parse().ok()).collect();
-        let mut may_hold = self.may_hold.clone().unwrap_or_else(|| carried.keys().copied().collect());
-        if report.obeyed >= stream.last_assignment_order {
-            may_hold.retain(|address| carried.contains_key(address) || self.assignments.contains_key(address));
-        }
-        let has_given_up = self.may_hold.as_ref().is_none_or(|before| before.len() > may_hold.len());
+        let is_current = report.obeyed >= stream.last_assignment_order;
+        let may_hold = self.compute_may_hold(&carried, is_current, now);
         let unreleased = may_hold.iter().filter(|address| !self.assignments.contains_key(*address));
-        self.unreleased =
+        let unreleased =
             unreleased.map(|address| (*address, self.unreleased.get(address).copied().unwrap_or(now))).collect();
+        // The report is read first, because it may be the one that has the release.
+        if is_release_overdue(&unreleased, |address| is_current && is_released(&carried, address), lease, now) {
+            return false;
+        }
+
+        let has_given_up = self.may_hold.as_ref().is_none_or(|before| before.len() > may_hold.len());
+        let own_addresses = report.own_addresses.iter().filter_map(|it| it.parse().ok()).collect();
+        self.unreleased = unreleased;
+
+        let Some(stream) = &mut self.stream else { return false };
+        let activity = std::mem::replace(&mut self.activity, Activity::Awake);
+        if activity != Activity::Awake {
+            self.lost_at = now + with_margin(lease);
+            stream.needs_heartbeat = false;
+        }
 
         let last_lease = report.last_lease_ms.map(Duration::from_millis);
         let may_stay = self.error.is_empty() && !is_leaving && may_hold.len() <= Session::HOLDS_MAX;
@@ -329,8 +376,9 @@ impl Agent {
         stream.pending_lease = Some((report.lease, if names_restart_lease { length } else { stream.lease }));
         stream.stopping_since = last_lease.map(|_| stream.stopping_since.unwrap_or(now));
 
-        let essence =
-            |(address, it): (&IpAddr, &v1::CarriedAddress)| (*address, it.epoch, it.realised, it.obstacle.clone());
+        let essence = |(address, it): (&IpAddr, &v1::CarriedAddress)| {
+            (*address, it.epoch, it.realised, it.obstacle.clone(), it.kept_shared_block)
+        };
         let has_changed = has_given_up
             || self.last_heartbeat.is_none()
             || activity == Activity::HeartbeatRequested
@@ -342,9 +390,20 @@ impl Agent {
         has_changed
     }
 
-    /// A Node that does not release an IP in time gets no more leases, so it loses the IP anyway.
-    fn is_release_overdue(&self, lease: Duration, now: Instant) -> bool {
-        self.unreleased.values().any(|since| now > *since + lease.max(RELEASE_TIMEOUT_MIN))
+    /// The IPs that the Node may hold after a report. `is_current` means that its fence has applied the last assignments.
+    fn compute_may_hold(&self, carried: &Carried, is_current: bool, now: Instant) -> BTreeSet<IpAddr> {
+        let mut may_hold = self.may_hold.clone().unwrap_or_else(|| carried.keys().copied().collect());
+
+        let has_export_timed_out = |address: &IpAddr| {
+            is_released(carried, address)
+                && self.unreleased.get(address).is_some_and(|since| now > *since + EXPORT_TIMEOUT)
+        };
+        if is_current {
+            may_hold.retain(|it| {
+                self.assignments.contains_key(it) || (carried.contains_key(it) && !has_export_timed_out(it))
+            });
+        }
+        may_hold
     }
 
     /// No lease is granted that a later leader would not find in the ledger.
@@ -360,7 +419,7 @@ impl Agent {
     pub fn renewable_until(&self, lease: Duration, now: Instant) -> Option<Instant> {
         let is_renewable = self.is_awake()
             && self.is_covered_by_ledger(self.stream.as_ref()?.lease)
-            && !self.is_release_overdue(lease, now);
+            && !is_release_overdue(&self.unreleased, |address| is_released(&self.carried, address), lease, now);
         self.last_heartbeat.filter(|_| is_renewable).map(|at| at + lease)
     }
 
@@ -385,24 +444,31 @@ impl Agent {
         }
     }
 
+    /// `departures` are the IPs that move away from the Node, with the epochs of their next placements.
     pub fn set_assignments(
         &mut self,
         mut assignments: BTreeMap<IpAddr, v1::Assignment>,
-        hand_overs: Vec<v1::HandOver>,
+        departures: impl Iterator<Item = (IpAddr, u64)>,
     ) {
         self.inherited.retain(|address, _| assignments.contains_key(address));
         for (address, assignment) in &mut assignments {
+            // A move that comes back before the Node has released the IP interrupts nothing.
+            if let Some(before) = self.assignments.get(address).filter(|it| is_continued_by(it, assignment)) {
+                self.inherited.insert(*address, before.epoch);
+            }
             assignment.is_continued = self.inherited.contains_key(address);
         }
-        self.may_hold.iter_mut().for_each(|held| held.extend(assignments.keys()));
+
+        let departures = departures.filter(|(address, _)| !assignments.contains_key(address));
+        let departures = departures.map(|(address, epoch)| (address.to_string(), epoch)).collect();
         if let Some(stream) = &mut self.stream {
-            stream.has_new_assignments |= self.assignments != assignments;
-            self.handed_over.extend(hand_overs.iter().filter_map(|it| it.address.parse::<IpAddr>().ok()));
-            stream.hand_overs.extend(hand_overs);
+            stream.has_new_assignments |= self.assignments != assignments || self.departures != departures;
         }
-        self.handed_over.retain(|address| assignments.contains_key(address));
+
+        self.may_hold.iter_mut().for_each(|held| held.extend(assignments.keys()));
         self.unreleased.retain(|address, _| !assignments.contains_key(address));
         self.assignments = assignments;
+        self.departures = departures;
     }
 
     /// Extends the deadlines by a stall of the leader that ends `now`.
@@ -431,7 +497,10 @@ impl Agent {
         stream.last_order += 1;
         let assignments = std::mem::take(&mut stream.has_new_assignments).then(|| {
             stream.last_assignment_order = stream.last_order;
-            v1::Assignments { items: self.assignments.values().cloned().collect() }
+            v1::Assignments {
+                items: self.assignments.values().cloned().collect(),
+                awaited_hand_overs: self.departures.clone(),
+            }
         });
         Some(v1::NodeOrder {
             number: stream.last_order,
@@ -439,7 +508,7 @@ impl Agent {
             farewell: may_stop && is_done && self.recorded == self.desired && self.proposed == self.desired,
             report_now: std::mem::take(&mut stream.needs_heartbeat),
             assignments,
-            hand_overs: std::mem::take(&mut stream.hand_overs),
+
             ..v1::NodeOrder::default()
         })
     }

@@ -12,6 +12,7 @@
 //! | `lease` | the lease of one Node, and the IPs that it may host |
 //! | `witnesses` | the agents that renew leases while there is no leader |
 //! | `watchlist` | the agents that send fast heartbeats |
+//! | `metrics`, `moves` | the metrics; planned moves, and the hand-over of connections |
 //! | `sessions` | failure detection and assignment |
 //! | `features` | the pools that agents of an earlier release cannot serve |
 //! | `health`, `exclusions` | Node faults that agents report, and the resulting pool exclusions |
@@ -19,7 +20,7 @@
 //! | `ports`, `balancer` | the source ports and the egress IP of each Pod |
 //! | `routed_pod`, `routes` | the route of each Pod, and its distribution to Nodes |
 //! | `traffic` | where the connections of an egress IP stop |
-//! | `messages`, `metrics` | the engines' inputs and outputs, and their metrics |
+//! | `messages` | the engines' inputs and outputs |
 //! | `status`, `explain` | the state of each IP, and the egress path of one Pod |
 //! | `bgp` | the configuration and the sessions of the agents' BGP speakers |
 //! | `coordinator`, `renewer` | the engines: assignment and failure detection, and lease renewal |
@@ -44,6 +45,7 @@ mod lease;
 mod messages;
 #[doc(hidden)]
 mod metrics;
+mod moves;
 mod options;
 #[doc(hidden)]
 mod placements;

@@ -1,6 +1,6 @@
 //! The inputs and outputs of the leader's engines.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
@@ -43,6 +43,8 @@ pub enum Input {
     },
     Kubernetes(Update),
     Speaker(Name, Option<SpeakerConfig>),
+    /// All Nodes whose CNI says that it is not ready.
+    UnreadyNetworks(BTreeSet<Name>),
     ProposalEnded(Rows, Proposal),
     /// An entry has changed Nodes, pools, Egresses or placements.
     LedgerChanged,

@@ -15,6 +15,7 @@ pub struct Metrics {
     pub(crate) renewals: Counter,
     pub(crate) moves: Labelled<Histogram>,
     pub(crate) failover_blocked: Gauge,
+    pub(crate) discarded_connections: Counter,
     sessions: Labelled<Gauge>,
     addresses: Labelled<Gauge>,
     bgp_peers: Labelled<Gauge>,
@@ -25,8 +26,17 @@ impl Default for Metrics {
     fn default() -> Metrics {
         let moves: Labelled<_> = Family::new_with_constructor(|| Histogram::new(exponential_buckets(0.002, 2.0, 16)));
         drop(["release", "take"].map(|step| moves.get_or_create_owned(&[("step", step)])));
-        let (renewals, failover_blocked, sessions, addresses, bgp_peers, faults) = Default::default();
-        let metrics = Metrics { renewals, moves, failover_blocked, sessions, addresses, bgp_peers, faults };
+        let metrics = Metrics {
+            renewals: Counter::default(),
+            moves,
+            failover_blocked: Gauge::default(),
+            discarded_connections: Counter::default(),
+            sessions: Family::default(),
+            addresses: Family::default(),
+            bgp_peers: Family::default(),
+            faults: Family::default(),
+        };
+
         metrics.set_fault_gauges(&[]);
         metrics.set_state_gauges(&[], &[]);
         metrics.set_bgp_peer_gauges(0, 0);
@@ -41,6 +51,8 @@ impl Metrics {
         registry.register("gateway_renewals", "Agent leases granted or renewed by this replica", self.renewals.clone());
         let help = "Duration of each step of an egress IP move: release by the old Node, takeover by the new Node";
         registry.register_with_unit("gateway_move_duration", help, Unit::Seconds, self.moves.clone());
+        let help = "Handed-over connections that this replica has discarded";
+        registry.register("gateway_discarded_connections", help, self.discarded_connections.clone());
         registry.register("gateway_bgp_peers", "BGP sessions of all agents by state", self.bgp_peers.clone());
         registry.register("gateway_traffic_faults", "Egress IPs by their worst measured fault", self.faults.clone());
         let help = "1 while too few witnesses respond for any egress IP to fail over";

@@ -143,6 +143,11 @@ impl Placements {
         steered.filter_map(|it| it.pool.as_ref()).collect()
     }
 
+    /// The IPs of pools that have a Node, each with that Node.
+    pub fn list_placed(&self) -> impl Iterator<Item = (&Item, &Name)> {
+        self.addresses.iter().filter_map(|it| if let Place::On(node) = &it.place { Some((it, node)) } else { None })
+    }
+
     /// Whether a pool's `nodeSelector` matches a Node.
     pub fn pool_selects_node(&self, pool: &Name, node: &Name) -> bool {
         let pool = self.pools.iter().find(|it| it.name == *pool);

@@ -14,38 +14,51 @@ const LARGEST_BLOCKS: std::ops::Range<u32> = 8..12;
 
 /// The half of the shared ports that an IP's Node uses.
 ///
-/// Only that Node knows which Pod has which shared port. A successor that is not handed its connections uses the other
-/// half, so that late replies to those ports reach no other Pod.
+/// Only that Node knows which Pod has which shared port. Its successor is sent the other half, so that late replies to those
+/// ports reach no other Pod. It keeps the first half only if it has imported all connections, and reports that.
 pub struct SharedPorts {
     /// The half that the last host has used.
     block: u32,
     /// The last host and its boot ID, while it still has the conntrack entries.
     host: Option<(Name, Option<Name>)>,
+    /// Whether nothing is known of an earlier host.
+    is_guess: bool,
 }
 
 impl Default for SharedPorts {
     fn default() -> SharedPorts {
-        SharedPorts { block: 2 * SHARED_BLOCK, host: None }
+        SharedPorts { block: 2 * SHARED_BLOCK, host: None, is_guess: true }
     }
 }
 
 impl SharedPorts {
     /// Continues from a route of an earlier leader.
     pub fn from_route(block: u32, node: Name, is_hosted: bool) -> SharedPorts {
-        SharedPorts { block: block ^ u32::from(!is_hosted), host: is_hosted.then_some((node, None)) }
+        SharedPorts { block: block ^ u32::from(!is_hosted), host: is_hosted.then_some((node, None)), is_guess: false }
+    }
+
+    pub fn last_block(&self) -> u32 {
+        self.block
+    }
+
+    pub fn is_guess(&self) -> bool {
+        self.is_guess
     }
 
     pub fn forget_host(&mut self) {
         self.host = None;
     }
 
-    /// Chooses the half for the IP's assigned Node. The choice is final only once that Node hosts the IP.
-    pub fn choose_block(&mut self, node: &Name, boot: Option<&Name>, has_hand_over: bool, is_hosted: bool) -> u32 {
+    /// Chooses the half for the IP's assigned Node. The choice is final only once that Node hosts the IP. `kept` is the
+    /// half that the Node reports to have kept.
+    pub fn choose_block(&mut self, node: &Name, boot: Option<&Name>, kept: Option<u32>, is_hosted: bool) -> u32 {
         self.host
             .take_if(|(host, then)| host != node || then.as_ref().zip(boot).is_some_and(|(then, now)| then != now));
-        let block = self.block ^ u32::from(self.host.is_none() && !has_hand_over);
+
+        let kept = kept.filter(|block| is_hosted && block / 2 == SHARED_BLOCK);
+        let block = kept.unwrap_or(self.block ^ u32::from(self.host.is_none()));
         if is_hosted {
-            *self = SharedPorts { block, host: Some((node.clone(), boot.cloned())) };
+            *self = SharedPorts { block, host: Some((node.clone(), boot.cloned())), is_guess: false };
         }
         block
     }
@@ -124,10 +137,11 @@ fn a_node_without_the_connections_of_the_last_host_uses_the_other_shared_ports()
         ("dead", "1", false, false, 1),
         ("c", "2", false, true, 1),
     ] {
-        let block = ports.choose_block(&node.into(), Some(&boot.into()), has_hand_over, is_hosted);
+        let kept = has_hand_over.then_some(ports.block);
+        let block = ports.choose_block(&node.into(), Some(&boot.into()), kept, is_hosted);
         assert_eq!(block, 2 * SHARED_BLOCK + half, "{node} in boot {boot}");
         let mut of_next_leader = SharedPorts::from_route(block, node.into(), is_hosted);
-        assert_eq!(of_next_leader.choose_block(&node.into(), Some(&boot.into()), false, true), block);
+        assert_eq!(of_next_leader.choose_block(&node.into(), Some(&boot.into()), None, true), block);
     }
 }
 

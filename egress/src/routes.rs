@@ -47,6 +47,8 @@ pub struct Routes {
     digests: HashMap<Name, BTreeMap<IpAddr, u64>>,
     /// The Nodes that have reported all their selected Pods. An agent that has just started knows none.
     reported: HashSet<Name>,
+    /// The Nodes that have sent this leader any report.
+    heard: HashSet<Name>,
     /// The Nodes whose agents do not support destinations, the Pods of each Egress that are therefore blocked, and
     /// whether those have changed.
     old_agents: HashSet<Name>,
@@ -142,12 +144,20 @@ impl Routes {
 
     /// Adopts the routes that a Node has from a previous leader. They are used while the API server is unreachable.
     pub fn adopt_routes(&mut self, node: &Name, routes: Vec<v1::PodRoute>) {
+        let is_first_report = !self.heard.contains(node) && self.heard.insert(node.clone());
+
         for route in routes {
             let Ok(address) = route.address.parse::<IpAddr>() else { continue };
             let is_local = *route.node == **node;
             for (egress, source, block) in parse_sources(&route) {
                 if is_local {
-                    self.retract_source(address, &route, &egress, source);
+                    self.retract_source(
+                        address,
+                        &route,
+                        &egress,
+                        source,
+                        Some(block).filter(|it| is_first_report && *it != 0),
+                    );
                 }
                 let is_settled = self.pods.get(&address).and_then(|it| it.find_path(&egress)?.source).is_some();
                 let key = (address, egress);
@@ -164,16 +174,27 @@ impl Routes {
         }
     }
 
-    /// Retracts a Pod's new egress IP if its Node still `used` another. An idle Node may report after a new leader has
-    /// chosen, and if the Egress Node has failed too, no other Node knows the Pod's egress IP.
-    fn retract_source(&mut self, address: IpAddr, route: &v1::PodRoute, egress: &Name, used: IpAddr) {
+    /// Retracts a Pod's new egress IP if its Node still `used` another, or another `block` of it. An idle or restarting Node
+    /// may report after a new leader has chosen, and may be the only one that knows what the Pod had.
+    fn retract_source(
+        &mut self,
+        address: IpAddr,
+        route: &v1::PodRoute,
+        egress: &Name,
+        used: IpAddr,
+        block: Option<u32>,
+    ) {
         let Some(pod) = self.pods.get_mut(&address) else { return };
-        let is_same_pod = *pod.selection.uid == *route.pod_uid && *pod.selection.node == *route.node;
-        if !is_same_pod || self.balancer.balance_mode(egress) == Balance::First {
+        if *pod.selection.uid != *route.pod_uid || *pod.selection.node != *route.node {
             return;
         }
+
+        let is_balanced = self.balancer.balance_mode(egress) != Balance::First;
+        let has_other_block = block.is_some_and(|it| it != self.balancer.port_block(used, address));
+        let differs = |given: &mut IpAddr| if *given == used { has_other_block } else { is_balanced };
+
         let path = pod.paths.iter_mut().find(|it| it.egress == *egress);
-        let Some(given) = path.and_then(|path| path.source.take_if(|it| *it != used)) else { return };
+        let Some(given) = path.and_then(|path| path.source.take_if(differs)) else { return };
         if !pod.source_ips().contains(&given) {
             self.balancer.remove_pod(given, address);
         }

@@ -8,6 +8,7 @@ use holdfast_api::{timestamp, v1};
 use holdfast_k8s_status::{Realisation, Realised, TrafficFault};
 use holdfast_statemachine::session::SessionState;
 use holdfast_statemachine::{Millis, Name};
+use tracing::{info, warn};
 
 use super::sessions::{AddressState, Sessions};
 use crate::health::Health;
@@ -22,18 +23,65 @@ const DETAILS_MAX: usize = 3;
 
 /// The state of each egress IP, and the time of its last transition.
 #[derive(Default)]
-pub struct AddressStates(Option<BTreeMap<(Name, IpAddr), AddressStatus>>);
+pub struct AddressStates {
+    /// `None` before the first update.
+    all: Option<BTreeMap<(Name, IpAddr), AddressStatus>>,
+    /// The IPs that a Node was configuring before the first update, for example after its lease had lapsed.
+    interrupted: BTreeSet<IpAddr>,
+}
 
 #[derive(Clone, PartialEq)]
 struct AddressStatus {
     state: AddressState,
     instant: Instant,
     time: Millis,
+    /// When the first of the present faults began.
+    faults_since: Millis,
+    /// The last Node that has hosted the IP, and the time since which none has.
+    last_host: Option<Name>,
+    down_since: Option<Instant>,
     faults: Vec<(TrafficFault, String)>,
     withdrawals: Vec<String>,
 }
 
+impl AddressStatus {
+    fn set_faults(&mut self, item: &Item, traffic: &Traffic, now: Millis) {
+        let faults: BTreeSet<_> = traffic.faults_of(item.address).map(|it| (it.kind, &it.message)).collect();
+        let faults: Vec<_> =
+            faults.into_iter().take(DETAILS_MAX).map(|(kind, message)| (kind, message.clone())).collect();
+
+        match (self.faults.first(), faults.first()) {
+            (None, Some((_, why))) => {
+                warn!(egress = %item.egress, address = %item.address, why, "connections of an egress IP fail");
+                self.faults_since = now;
+            }
+            (Some(_), None) => {
+                info!(egress = %item.egress, address = %item.address, "connections of an egress IP no longer fail");
+            }
+            _ => {}
+        }
+        self.faults = faults;
+    }
+
+    /// A condition takes `since` only when it flips, so each gets the time of its own change.
+    fn to_realisation(&self, address: IpAddr) -> Realisation {
+        Realisation {
+            since: self.time.max(self.faults_since),
+            state: self.state.to_realised(address),
+            faults: self.faults.clone(),
+            withdrawals: self.withdrawals.clone(),
+        }
+    }
+}
+
 impl AddressStates {
+    /// Remembers the IPs whose time of transition is later than their placement. Call it until the first update.
+    pub fn record_interruptions(&mut self, placements: &Placements, states: &[AddressState]) {
+        let all = placements.addresses.iter().zip(states);
+        self.interrupted
+            .extend(all.filter(|(_, it)| matches!(it, AddressState::Configuring(_))).map(|(it, _)| it.address));
+    }
+
     /// Returns the status to publish, if it has changed.
     pub fn update(
         &mut self,
@@ -44,85 +92,80 @@ impl AddressStates {
         traffic: &Traffic,
         states: Vec<AddressState>,
     ) -> Option<Output> {
-        let state = |state: &AddressState| match state {
-            AddressState::Hosted(_) => "realised",
-            AddressState::Unplaced => "unplaced",
-            AddressState::Waiting(..) | AddressState::Configuring(_) => "pending",
-            AddressState::Blocked(_) | AddressState::Impaired(..) => "blocked",
-        };
         let of_sessions: Vec<_> = sessions.agents.values().filter_map(Agent::state).map(SessionState::name).collect();
-        metrics.set_state_gauges(&of_sessions, &states.iter().map(state).collect::<Vec<_>>());
-        let (instant, now) = (turn.now, turn.wall_clock);
+        metrics.set_state_gauges(&of_sessions, &states.iter().map(name_gauge).collect::<Vec<_>>());
+
         let withdrawn: Vec<_> =
             sessions.agents.iter().filter(|(_, it)| it.has_stream() && !it.error.is_empty()).collect();
-        let all = placements.addresses.iter().zip(states).map(|(address, state)| {
-            let key = (address.egress.clone(), address.address);
-            let faults: BTreeSet<_> = traffic.faults_of(key.1).map(|it| (it.kind, &it.message)).collect();
-            let faults = faults.into_iter().take(DETAILS_MAX).map(|(kind, message)| (kind, message.clone())).collect();
-            let withdrawals = if state == AddressState::Unplaced {
-                describe_withdrawals(address, placements, &withdrawn)
-            } else {
-                Vec::new()
-            };
-            if let Some(before) = self.0.as_ref().and_then(|all| all.get(&key)) {
-                let step = match (&before.state, &state) {
-                    (same, _) if *same == state => {
-                        return (key, AddressStatus { state, faults, withdrawals, ..*before });
-                    }
-                    (AddressState::Waiting(..), AddressState::Configuring(_)) => Some("release"),
-                    (AddressState::Configuring(_), AddressState::Hosted(_)) => Some("take"),
-                    _ => None,
-                };
-                if let Some(step) = step {
-                    metrics.moves.get_or_create(&[("step", step)]).observe((instant - before.instant).as_secs_f64());
-                }
-            }
-            // A new leader knows only the time of the placement.
-            (
-                key,
-                AddressStatus {
-                    state,
-                    instant,
-                    faults,
-                    withdrawals,
-                    time: if self.0.is_some() { now } else { address.at },
-                },
-            )
-        });
-        let all: BTreeMap<_, _> = all.collect();
-        if self.0.as_ref() == Some(&all) {
+        let mut all = BTreeMap::new();
+        for (item, state) in placements.addresses.iter().zip(states) {
+            let key = (item.egress.clone(), item.address);
+            let mut entry =
+                self.advance_status(item, self.all.as_ref().and_then(|all| all.get(&key)), state, metrics, turn);
+
+            entry.set_faults(item, traffic, turn.wall_clock);
+            let is_unplaced = entry.state == AddressState::Unplaced;
+            entry.withdrawals =
+                if is_unplaced { describe_withdrawals(item, placements, &withdrawn) } else { Vec::new() };
+            all.insert(key, entry);
+        }
+        if self.all.as_ref() == Some(&all) {
             return None;
         }
+
         metrics.set_fault_gauges(&all.values().filter_map(|it| Some(it.faults.first()?.0)).collect::<Vec<_>>());
-        let realised = self.0.insert(all).iter();
-        let realised = realised.map(|(key, it)| {
-            (
-                key.clone(),
-                Realisation {
-                    since: it.time,
-                    state: it.state.to_realised(key.1),
-                    faults: it.faults.clone(),
-                    withdrawals: it.withdrawals.clone(),
-                },
-            )
-        });
+        let realised = self.all.insert(all).iter().map(|(key, it)| (key.clone(), it.to_realisation(key.1)));
         Some(Output::Status(realised.collect()))
     }
 
+    /// Gives an IP its new state, and logs and times the transition.
+    fn advance_status(
+        &self,
+        item: &Item,
+        before: Option<&AddressStatus>,
+        state: AddressState,
+        metrics: &Metrics,
+        turn: Turn,
+    ) -> AddressStatus {
+        if let Some(unchanged) = before.filter(|it| it.state == state) {
+            return unchanged.clone();
+        }
+
+        // A new leader knows only the time of the placement.
+        let is_inherited = self.all.is_none() && !self.interrupted.contains(&item.address);
+        if !(is_inherited && matches!(state, AddressState::Hosted(_))) {
+            log_transition(item, before, &state, turn.now);
+        }
+        if let Some(before) = before
+            && let Some(step) = name_step(&before.state, &state)
+        {
+            metrics.moves.get_or_create(&[("step", step)]).observe((turn.now - before.instant).as_secs_f64());
+        }
+
+        let host = state.host().cloned();
+        AddressStatus {
+            instant: turn.now,
+            time: if is_inherited { item.at } else { turn.wall_clock },
+            faults_since: before.map_or(0, |it| it.faults_since),
+            down_since: host.is_none().then(|| before.and_then(|it| it.down_since).unwrap_or(turn.now)),
+            last_host: host.or_else(|| before?.last_host.clone()),
+            faults: before.map(|it| it.faults.clone()).unwrap_or_default(),
+            withdrawals: Vec::new(),
+            state,
+        }
+    }
+
     pub fn is_initialized(&self) -> bool {
-        self.0.is_some()
+        self.all.is_some()
     }
 
     pub fn hosts_by_ip(&self) -> HashMap<IpAddr, &Name> {
-        let hosts = self.0.iter().flatten().filter_map(|((_, address), it)| match &it.state {
-            AddressState::Hosted(node) | AddressState::Impaired(node, _) => Some((*address, node)),
-            _ => None,
-        });
+        let hosts = self.all.iter().flatten().filter_map(|((_, address), it)| Some((*address, it.state.host()?)));
         hosts.collect()
     }
 
     pub fn realised_state(&self, egress: &Name, address: IpAddr) -> Option<Realised> {
-        Some(self.0.as_ref()?.get(&(egress.clone(), address))?.state.to_realised(address))
+        Some(self.all.as_ref()?.get(&(egress.clone(), address))?.state.to_realised(address))
     }
 
     /// `None` before the first update.
@@ -151,9 +194,45 @@ impl AddressStates {
             let warnings = warnings.filter(|it| **it != why_not).cloned().collect();
             v1::RealisedAddress { egress, address, node, why_not, since: timestamp(it.time), packets, bytes, warnings }
         };
-        let addresses = self.0.as_ref()?.iter().map(address).collect();
+        let addresses = self.all.as_ref()?.iter().map(address).collect();
         let sessions = sessions.agents.iter().map(session).collect();
         Some(v1::DescribeResponse { enabled: true, sessions, addresses, ..Default::default() })
+    }
+}
+
+fn name_gauge(state: &AddressState) -> &'static str {
+    match state {
+        AddressState::Hosted(_) => "realised",
+        AddressState::Unplaced => "unplaced",
+        AddressState::Waiting(..) | AddressState::Configuring(_) => "pending",
+        AddressState::Blocked(_) | AddressState::Impaired(..) => "blocked",
+    }
+}
+
+/// The step of a move that a transition ends.
+fn name_step(before: &AddressState, now: &AddressState) -> Option<&'static str> {
+    match (before, now) {
+        (AddressState::Waiting(..), AddressState::Configuring(_)) => Some("release"),
+        (AddressState::Configuring(_), AddressState::Hosted(_)) => Some("take"),
+        _ => None,
+    }
+}
+
+/// `after_ms` is the time in the previous state, and `down_ms` the time since the leader last knew a host.
+fn log_transition(item: &Item, before: Option<&AddressStatus>, state: &AddressState, now: Instant) {
+    let egress = item.egress.as_str();
+    let address = item.address;
+    let from = before.and_then(|it| it.last_host.as_ref()).map(Name::as_str);
+    let after_ms = before.map(|it| to_millis(now - it.instant));
+    let down_ms = before.and_then(|it| it.down_since).map(|since| to_millis(now - since));
+
+    match state {
+        AddressState::Unplaced => info!(egress, %address, from, "the egress IP has no Node"),
+        AddressState::Waiting(to, why) => info!(egress, %address, from, %to, why, after_ms, "the egress IP waits"),
+        AddressState::Configuring(to) => info!(egress, %address, from, %to, after_ms, "assigned the egress IP"),
+        AddressState::Hosted(to) => info!(egress, %address, from, %to, after_ms, down_ms, "the egress IP is hosted"),
+        AddressState::Blocked(why) => warn!(egress, %address, from, why, "the egress IP cannot be hosted"),
+        AddressState::Impaired(node, why) => warn!(egress, %address, %node, why, "the egress IP may pass no traffic"),
     }
 }
 

@@ -164,7 +164,10 @@ impl Term {
             let speakers = gateway.view.take_changed_speakers().into_iter();
             let speakers = speakers.map(|node| Input::Speaker(node.clone(), gateway.view.speaker(&node)));
             let newest = *revisions.borrow_and_update();
-            let changes = speakers.chain(self.has_relevant_change(revision, newest).then_some(Input::LedgerChanged));
+            let unready = gateway.view.take_unready_networks().map(Input::UnreadyNetworks);
+            let changes = speakers
+                .chain(unready)
+                .chain(self.has_relevant_change(revision, newest).then_some(Input::LedgerChanged));
             revision = newest;
             let queued = (0..requests.len()).map_while(|_| requests.try_recv().ok());
             for request in first.into_iter().chain(queued).chain(changes.map(Request::Input)) {

@@ -3,7 +3,7 @@
 //! These faults move no IP. They depend on what Pods send, so a tenant could otherwise drive an IP from Node to Node.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use holdfast_api::v1::traffic_report::{Exhaustion, Stall, Step};
@@ -90,7 +90,13 @@ impl Traffic {
         for (node, report) in &self.reports {
             let foreign = report.misdirected.iter().filter(|it| find_host(it).is_some_and(|(_, host)| host != node));
             receivers.extend(foreign.map(|address| (address, node)));
-            stalled_at_host.extend(report.stalls.iter().filter(|it| *it.egress_node == **node).map(path_key));
+            stalled_at_host.extend(
+                report
+                    .stalls
+                    .iter()
+                    .filter(|it| *it.egress_node == **node && it.step() != Step::DatagramAnswered)
+                    .map(path_key),
+            );
         }
         for (node, report) in &self.reports {
             for stall in &report.stalls {
@@ -100,14 +106,14 @@ impl Traffic {
                 };
                 // A Node's report is trusted only for its own traffic.
                 let fault = if node == host {
-                    Some(explain_egress_node_stall(stall, receivers.get(&stall.address).copied()))
+                    explain_egress_node_stall(stall, receivers.get(&stall.address).copied())
                 } else if **node == *stall.pod_node && routes.ips_used_on(node).any(|it| it == address) {
                     let is_lost = || self.complete.contains(host) && has_lasted((node.clone(), Some(address)));
                     explain_pod_node_stall(stall, stalled_at_host.contains(&path_key(stall)), is_lost)
                 } else {
                     None
                 };
-                faults.entry(address).or_default().extend(fault);
+                faults.entry(address).or_default().extend(fault.map(|it| add_example(it, stall, routes)));
             }
             for it in &report.exhausted {
                 if let Some((address, _)) = find_host(&it.address).filter(|(_, host)| *host == node) {
@@ -147,10 +153,10 @@ fn path_key(stall: &Stall) -> [&str; 3] {
 }
 
 /// The fault behind a stall on the Egress Node. `receiver` is another Node that gets replies to its IP.
-fn explain_egress_node_stall(stall: &Stall, receiver: Option<&Name>) -> Fault {
+fn explain_egress_node_stall(stall: &Stall, receiver: Option<&Name>) -> Option<Fault> {
     let Stall { address, pod_node, egress_node: host, .. } = stall;
     let (kind, message) = match (stall.step(), receiver) {
-        (Step::Sent, _) if pod_node == host => return describe_filtered(stall),
+        (Step::Sent, _) if pod_node == host => return Some(describe_filtered(stall)),
         (Step::Sent, _) => (
             // A few attempts may have gone to a destination that the firewall is meant to deny.
             if stall.is_sustained { TrafficFault::Dropped } else { TrafficFault::Filtered },
@@ -165,6 +171,8 @@ fn explain_egress_node_stall(stall: &Stall, receiver: Option<&Name>) -> Fault {
                 "connections leave Node {host}, but the replies arrive on Node {other}: check the router's route to {address}"
             ),
         ),
+        // Syslog and other one-way protocols get no answer.
+        (Step::DatagramAnswered, None) => return None,
         (_, None) => (
             TrafficFault::Unanswered,
             format!(
@@ -173,7 +181,7 @@ fn explain_egress_node_stall(stall: &Stall, receiver: Option<&Name>) -> Fault {
             ),
         ),
     };
-    Fault { kind, message, node: host.into(), pod_node: Some(pod_node.into()) }
+    Some(Fault { kind, message, node: host.into(), pod_node: Some(pod_node.into()) })
 }
 
 /// The fault behind a stall on the Pods' Node, unless the Egress Node's report explains it.
@@ -181,7 +189,7 @@ fn explain_pod_node_stall(stall: &Stall, is_stalled_at_host: bool, is_lost: impl
     let Stall { pod_node, egress_node: host, .. } = stall;
     if stall.step() == Step::Sent {
         return Some(describe_filtered(stall));
-    } else if is_stalled_at_host {
+    } else if is_stalled_at_host || stall.step() == Step::DatagramAnswered {
         return None;
     }
     let (kind, outcome) = if stall.is_sustained && is_lost() {
@@ -194,6 +202,16 @@ fn explain_pod_node_stall(stall: &Stall, is_stalled_at_host: bool, is_lost: impl
     };
     let message = format!("new connections enter the tunnel from Node {pod_node} to Node {host}, but {outcome}");
     Some(Fault { kind, message, node: pod_node.into(), pod_node: Some(pod_node.into()) })
+}
+
+/// Names a connection that has failed, so that a denied port can be told from an outage.
+fn add_example(fault: Fault, stall: &Stall, routes: &Routes) -> Fault {
+    let (Ok(pod), Ok(destination)) = (stall.pod.parse::<IpAddr>(), stall.destination.parse::<SocketAddr>()) else {
+        return fault;
+    };
+
+    let name = routes.pod_name(pod).unwrap_or_else(|| pod.to_string());
+    Fault { message: format!("{} (such as from Pod {name} to {destination})", fault.message), ..fault }
 }
 
 fn describe_filtered(Stall { pod_node, .. }: &Stall) -> Fault {

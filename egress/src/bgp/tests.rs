@@ -104,7 +104,8 @@ fn an_old_agent_is_excluded_from_a_routed_pool_even_if_no_other_node_is_left() {
     old.try_admit_stream(Identity::default(), Duration::from_secs(3), false);
     old.handle_report(v1::NodeReport { lease: 1, ..v1::NodeReport::default() }, &OPTIONS, false, now);
     let mut agents = BTreeMap::from([(Name::from("old"), old)]);
-    let rows = exclusions::compute_changes(&placements, &agents, &Health::default(), &needs(&bgp), now);
+    let rows =
+        exclusions::compute_changes(&placements, &agents, &Health::default(), &needs(&bgp), &BTreeSet::new(), now);
     assert_eq!(rows, [(Name::from("old"), BTreeSet::from([Name::from("routed")]))]);
 
     let (mut states, mut sessions) = ([AddressState::Unplaced], [session("old")]);
@@ -117,9 +118,13 @@ fn an_old_agent_is_excluded_from_a_routed_pool_even_if_no_other_node_is_left() {
     // The exclusion outlasts the agent's stream, and ends when the pool is routed nowhere.
     placements.exclusions.extend(rows);
     agents.values_mut().for_each(Agent::close_stream);
-    assert!(exclusions::compute_changes(&placements, &agents, &Health::default(), &needs(&bgp), now).is_empty());
+    assert!(
+        exclusions::compute_changes(&placements, &agents, &Health::default(), &needs(&bgp), &BTreeSet::new(), now)
+            .is_empty()
+    );
     assert!(bgp.handle_report(&"new".into(), &mut v1::NodeHealth::default()));
-    let rows = exclusions::compute_changes(&placements, &agents, &Health::default(), &needs(&bgp), now);
+    let rows =
+        exclusions::compute_changes(&placements, &agents, &Health::default(), &needs(&bgp), &BTreeSet::new(), now);
     assert_eq!(rows, [(Name::from("old"), BTreeSet::new())]);
 }
 

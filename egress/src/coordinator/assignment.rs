@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::time::Instant;
 
-use holdfast_api::gateway::SHARED_BLOCK;
+use holdfast_api::gateway::{SHARED_BLOCK, SMALL_HAND_OVER_MAX};
 use holdfast_api::v1;
 use holdfast_k8s_selection::PodSelection;
 use holdfast_statemachine::Name;
@@ -20,7 +20,7 @@ use crate::sessions::AddressState;
 
 impl Coordinator {
     pub(super) fn assign_ips(&mut self, turn: Turn) {
-        let states = self.sessions.assign_ips(&self.placements);
+        let states = self.sessions.assign_ips(&self.placements, turn.now);
         self.has_deferred_change = false;
         self.sessions.update_watchlist(&self.placements, &states, turn.now);
         let watched = self.sessions.watchlist.nodes().cloned();
@@ -33,6 +33,8 @@ impl Coordinator {
             self.is_round_due |= !self.states.is_initialized();
             self.update_route_sources(&states);
             self.publish_states(states, turn);
+        } else {
+            self.states.record_interruptions(&self.placements, &states);
         }
     }
 
@@ -41,16 +43,18 @@ impl Coordinator {
         for (it, state) in self.placements.addresses.iter().zip(states) {
             let shared =
                 self.shared_ports.entry(it.address).or_insert_with(|| previous.remove(&it.address).unwrap_or_default());
-            if matches!(state, AddressState::Unplaced) {
+            // A Node that stops hosting an IP may lose its connections, even if it gets the IP back.
+            let is_hosted = state.host().is_some();
+            if !is_hosted {
                 shared.forget_host();
             }
+
             let keeps_ports = self.placements.steering.get(&it.egress).is_some_and(|it| it.keeps_ports);
-            let is_hosted = matches!(state, AddressState::Hosted(_) | AddressState::Impaired(..));
             let exit = state.node().map(|node| {
                 let agent = self.sessions.agents.get(node);
                 let boot = agent.and_then(|agent| Some(&agent.desired.as_ref()?.boot));
-                let has_hand_over = agent.is_some_and(|agent| agent.handed_over.contains(&it.address));
-                let block = shared.choose_block(node, boot, has_hand_over, is_hosted);
+                let kept = agent.and_then(|agent| agent.carried.get(&it.address)).map(|it| it.kept_shared_block);
+                let block = shared.choose_block(node, boot, kept, is_hosted);
                 Exit {
                     address: it.address,
                     node: node.clone(),
@@ -71,11 +75,23 @@ impl Coordinator {
             let default = (&route.source, &route.egress_node, route.shared_block, route.realised);
             for (source, node, block, is_hosted) in others.chain([default]) {
                 if let Some(address) = source.parse().ok().filter(|_| block / 2 == SHARED_BLOCK) {
-                    self.shared_ports
-                        .entry(address)
-                        .or_insert_with(|| SharedPorts::from_route(block, node.into(), is_hosted));
+                    // After a reinstall, the leader waits for no agent before it guesses.
+                    if self.shared_ports.get(&address).is_none_or(SharedPorts::is_guess) {
+                        self.shared_ports.insert(address, SharedPorts::from_route(block, node.into(), is_hosted));
+                        self.has_changed = true;
+                    }
                 }
             }
+        }
+    }
+
+    /// An agent of 0.3.0 or earlier does not name its shared ports, and cuts its list only at its limit.
+    pub(super) fn complete_earlier_hand_overs(&self, hand_overs: &mut [v1::HandOver]) {
+        let is_whole = hand_overs.iter().map(|it| it.connections.len()).sum::<usize>() < SMALL_HAND_OVER_MAX;
+
+        for it in hand_overs.iter_mut().filter(|it| is_whole && it.shared_block.is_none()) {
+            let ports = it.address.parse().ok().and_then(|address| self.shared_ports.get(&address));
+            it.shared_block = ports.filter(|it| !it.is_guess()).map(SharedPorts::last_block);
         }
     }
 

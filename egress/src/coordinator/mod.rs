@@ -85,6 +85,8 @@ pub struct Coordinator {
     cluster: Option<Cluster>,
     /// The Nodes on which a selected Pod has no address yet.
     nodes_awaiting_pods: BTreeSet<Name>,
+    /// The Nodes whose CNI says that it is not ready.
+    unready_networks: BTreeSet<Name>,
 
     admission: Admission,
     streams: BTreeMap<Name, Stream>,
@@ -124,7 +126,8 @@ impl Coordinator {
         let (placements, witnesses) =
             (Placements::from_ledger(ledger, None), WitnessSets::new(cluster_id, ledger.witnesses(), now));
         let recorded = ledger.sessions().map(|(node, it)| (node.clone(), it.clone()));
-        let mut sessions = Sessions::new(options, recorded, witnesses, Watchlist::new(small_cluster), now);
+        let mut sessions =
+            Sessions::new(options, recorded, witnesses, Watchlist::new(small_cluster), metrics.clone(), now);
         let mut routes = Routes::default();
         sessions.update_watchlist(&placements, &[], now);
         routes.update_balancing(&placements);
@@ -144,6 +147,7 @@ impl Coordinator {
             last_proposal: Proposal::Committed,
             cluster: None,
             nodes_awaiting_pods: BTreeSet::new(),
+            unready_networks: BTreeSet::new(),
             admission: Admission::default(),
             streams: BTreeMap::new(),
             sessions,
@@ -185,6 +189,10 @@ impl Coordinator {
                 if self.sessions.watchlist.contains(&node) { &mut self.due } else { &mut self.deferred }.insert(node);
             }
             Input::ProposalEnded(rows, outcome) => self.handle_proposal_end(rows, outcome, now),
+            Input::UnreadyNetworks(nodes) => {
+                self.unready_networks = nodes;
+                self.has_changed = true;
+            }
             Input::LedgerChanged => self.ledger_copy = LedgerCopy::Stale,
         }
     }
@@ -284,5 +292,19 @@ impl Coordinator {
         self.review_traffic(turn.now);
         self.outputs.push(Output::FailoverBlocker(self.sessions.failover_blocker(turn.now)));
         self.propose_witnesses(turn);
+    }
+}
+
+#[test]
+fn no_agent_is_served_until_the_import_has_ended() {
+    use holdfast_statemachine::{Action, Adopt, Command, Entry, Mode, Source};
+
+    let mut ledger = Ledger::new();
+    assert!(!may_serve_agents(&ledger));
+
+    for (index, step, may_serve) in [(1, Adopt::Begin { mode: Mode::Standalone }, false), (2, Adopt::End, true)] {
+        let commands = vec![Command { source: Source::Kubernetes, only_in_term: None, action: Action::Adopt(step) }];
+        ledger.apply(&Entry { index, term: 1, proposed_at: 1, commands });
+        assert_eq!(may_serve_agents(&ledger), may_serve);
     }
 }

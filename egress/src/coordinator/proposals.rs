@@ -7,6 +7,7 @@ use holdfast_statemachine::Action;
 use holdfast_statemachine::session::{Liveness, PutExclusions, PutSessions};
 use holdfast_statemachine::witness::WitnessSet;
 use rand::RngExt;
+use tracing::info;
 
 use super::{Coordinator, LedgerCopy};
 use crate::exclusions;
@@ -68,6 +69,7 @@ impl Coordinator {
             &self.sessions.agents,
             &self.health,
             &self.needed_features(),
+            &self.unready_networks,
             now,
         );
         for (node, pools) in &nodes {
@@ -81,8 +83,10 @@ impl Coordinator {
                 None if self.placements.nodes.get(node).is_some_and(|it| it.is_cordoned) => {
                     "the Node is cordoned".to_owned()
                 }
+                None if self.unready_networks.contains(node) => "the Node's network is not ready".to_owned(),
                 None => "the Node's agent is too old for the pool".to_owned(),
             };
+            info!(%node, ?pools, why, "excluding a Node from pools");
             self.outputs.push(Output::Notice(Notice::Exclusion(node.clone(), why)));
         }
         if !nodes.is_empty() {

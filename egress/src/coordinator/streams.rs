@@ -3,14 +3,16 @@
 
 use std::time::{Duration, Instant};
 
+use holdfast_api::gateway::HAND_OVER_MAX;
 use holdfast_api::v1;
+use holdfast_k8s_objects::cilium::EGRESS_PREFIX;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::attachment::PutAgent;
 
 use super::Coordinator;
 use crate::lease::{IDLE_HEARTBEAT_INTERVAL, Identity, to_millis};
 use crate::messages::{Hello, Output, Proposal, Rows, StreamOutput};
-use crate::placements::Host;
+use crate::placements::{Host, Item};
 use crate::topology::{Portion, SentTopology};
 
 /// How long the watch may take to show that the Pod of a stopping agent is being deleted.
@@ -98,7 +100,7 @@ impl Coordinator {
         let replaced = self.streams.insert(node, Stream { id, pod_uid, ..Stream::default() });
         self.outputs.extend(replaced.map(|it| Output::Stream(it.id, StreamOutput::Close)));
         let (lease_ms, restart_lease_ms) = (to_millis(lease), Some(to_millis(self.options.restart_lease)));
-        StreamOutput::Welcome(v1::Welcome { lease_ms, restart_lease_ms })
+        StreamOutput::Welcome(v1::Welcome { lease_ms, restart_lease_ms, hand_over_max: HAND_OVER_MAX })
     }
 
     fn close_stream(&mut self, node: &Name) {
@@ -130,6 +132,7 @@ impl Coordinator {
         }
         self.admit_egress_nodes_named_in_routes(node, &report.routes, now);
         self.record_routes(node, &mut report);
+        self.complete_earlier_hand_overs(&mut report.hand_overs);
         self.emit_new_warnings(node, &report);
         self.traffic.handle_report(node, &mut report);
         let has_new_health = self.record_health(node, &mut report, now);
@@ -152,9 +155,18 @@ impl Coordinator {
         if self.cluster.as_ref().is_some_and(|it| it.nodes.get(node).is_none_or(|it| it.leaving)) {
             return true;
         }
+        // Until the Pods are listed, the stop may as well be an upgrade. A Cilium policy cannot follow its IP before then,
+        // and a move would break all its connections.
+        let is_for_policy = |(it, host): (&Item, &Name)| host == node && it.egress.starts_with(EGRESS_PREFIX);
+        let may_be_shutdown = || self.cluster.is_some() || !self.placements.list_placed().any(is_for_policy);
+
         let Some(stream) = self.streams.get_mut(node).filter(|_| report.last_lease_ms > Some(0)) else { return false };
         let deadline = stream.stop_deadline.get_or_insert(now + WATCH_LAG);
-        if !stream.pod_uid.as_ref().is_some_and(|uid| self.cluster.is_none() || is_pod_running(uid)) {
+        if !stream
+            .pod_uid
+            .as_ref()
+            .is_some_and(|uid| may_be_shutdown() && (self.cluster.is_none() || is_pod_running(uid)))
+        {
             // A restart lease may be granted now, so no later report may count as an ordinary heartbeat.
             *deadline = now;
             return false;

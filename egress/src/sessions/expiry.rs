@@ -7,8 +7,8 @@ use holdfast_statemachine::Name;
 use holdfast_statemachine::session::SessionState;
 use tracing::warn;
 
-use super::{HAND_OVER_TIMEOUT, Sessions};
-use crate::lease::{Agent, with_margin};
+use super::Sessions;
+use crate::lease::{Agent, to_millis, with_margin};
 use crate::placements::Placements;
 
 /// How long vanished agents keep their placements after most of the others have returned.
@@ -26,7 +26,7 @@ impl Sessions {
 
     /// Ends the sessions whose leases have run out. Returns whether anything has changed.
     pub fn expire_sessions(&mut self, placements: &Placements, now: Instant) -> bool {
-        self.hand_overs.retain(|_, (at, _)| now < *at + HAND_OVER_TIMEOUT);
+        self.moves.expire_hand_overs(now);
         if self.watchlist.nodes().is_some() && now < self.next_expiry_check && !self.is_recovering {
             return false;
         }
@@ -92,7 +92,8 @@ impl Sessions {
                 agent.presume_idle(now);
             } else if is_cleared {
                 let placements_stay = agent.is_active() && may_return() && is_mass_failure;
-                warn!(%node, placements_stay, "agent lease expired");
+                let silent_ms = agent.last_heartbeat.map(|at| to_millis(now - at));
+                warn!(%node, silent_ms, placements_stay, "agent lease expired");
                 agent.end_session(placements_stay, now);
                 self.witnesses.close_stream(node);
                 self.pending_orders.insert(node.clone());

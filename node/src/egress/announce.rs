@@ -4,13 +4,19 @@ use std::time::{Duration, Instant};
 
 use holdfast_announce::{Frame, frame};
 
+use super::continuity::Continuity;
 use crate::netlink::ip::Mac;
 
-/// The number of probes, and of announcements.
+/// The number of probes, and of the first announcements.
 const FRAME_COUNT: u8 = 3;
 /// The timeout of each probe, unless the lease is short.
 pub const PROBE_TIMEOUT: Duration = Duration::from_millis(50);
 const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(200);
+/// A router may miss those, and keep its entry for hours. So more follow, with pauses that double between these.
+const REPEAT_INTERVAL_MIN: Duration = Duration::from_secs(1);
+const REPEAT_INTERVAL_MAX: Duration = Duration::from_mins(1);
+/// How long a duplicate is reported after its last claim. A host that does the same as this one is heard again by then.
+const DUPLICATE_MEMORY: Duration = Duration::from_mins(2);
 /// The delay after another host has claimed the IP.
 const CONFLICT_BACKOFF: Duration = Duration::from_secs(1);
 
@@ -20,7 +26,7 @@ pub enum Phase {
     Probing(u8),
     /// No other host has the IP, so it may be installed.
     Clear,
-    /// Installed, with this many announcements left.
+    /// Installed, and announced this many times.
     Hosted(u8),
 }
 
@@ -36,12 +42,16 @@ pub struct Claim {
     pub probe_timeout: Duration,
     /// The reason why the Node does not host the IP. It stays set during retries.
     pub blocker: Option<String>,
+    pub continuity: Continuity,
+    /// Another host that has claimed the hosted IP, and when it last did.
+    duplicate: Option<(Mac, Instant)>,
+    last_frame_at: Option<Instant>,
     next_frame_at: Instant,
 }
 
 impl Claim {
     pub const PROBING: Phase = Phase::Probing(FRAME_COUNT);
-    pub const HOSTED: Phase = Phase::Hosted(FRAME_COUNT);
+    pub const HOSTED: Phase = Phase::Hosted(0);
 
     pub fn new(epoch: u64, phase: Phase, now: Instant) -> Claim {
         Claim {
@@ -52,6 +62,9 @@ impl Claim {
             is_routed: false,
             probe_timeout: PROBE_TIMEOUT,
             blocker: None,
+            continuity: Continuity::default(),
+            duplicate: None,
+            last_frame_at: None,
             next_frame_at: now,
         }
     }
@@ -66,8 +79,7 @@ impl Claim {
 
     /// The time of the next call to [`Claim::next_frame`].
     pub fn next_deadline(&self) -> Option<Instant> {
-        (self.interface.is_some() && !matches!(self.phase, Phase::Clear | Phase::Hosted(0)))
-            .then_some(self.next_frame_at)
+        (self.interface.is_some() && self.phase != Phase::Clear).then_some(self.next_frame_at)
     }
 
     /// The frame to send now.
@@ -76,24 +88,39 @@ impl Claim {
         let (phase, pause, frame): (_, _, Option<Frame>) = match self.phase {
             Phase::Probing(0) | Phase::Clear => (Phase::Clear, Duration::ZERO, None),
             Phase::Probing(left) => (Phase::Probing(left - 1), self.probe_timeout, Some(frame::probe)),
-            Phase::Hosted(left @ 2..) => (Phase::Hosted(left - 1), ANNOUNCE_INTERVAL, Some(frame::announcement)),
-            Phase::Hosted(_) => (Phase::Hosted(0), CONFLICT_BACKOFF, Some(frame::announcement)),
+            Phase::Hosted(sent) => {
+                (Phase::Hosted(sent.saturating_add(1)), pause_after(sent), Some(frame::announcement))
+            }
         };
-        (self.phase, self.next_frame_at) = (phase, now + pause);
+        self.phase = phase;
+        self.last_frame_at = Some(now);
+        self.next_frame_at = now + pause;
         frame
     }
 
-    /// Records that another host claims the address.
-    pub fn handle_conflict(&mut self, mac: Mac, now: Instant) {
-        if let Phase::Hosted(left) = self.phase {
-            self.phase = Phase::Hosted(left.max(1));
-        } else {
-            let mac = mac.map(|octet| format!("{octet:02x}")).join(":");
+    /// Records that another host claims the address. Returns whether it is a new duplicate of a hosted IP.
+    pub fn handle_conflict(&mut self, mac: Mac, now: Instant) -> bool {
+        if !self.is_hosted() {
+            let mac = format_mac(mac);
             self.block(format!("address conflict: the host with MAC address {mac} already answers for this IP"), now);
+            return false;
         }
+
+        // Two hosts that defend one IP must not flood the LAN.
+        self.next_frame_at = self.next_frame_at.min(self.last_frame_at.map_or(now, |at| at + CONFLICT_BACKOFF));
+
+        // A static or routed IP may be on other hosts by design.
+        let is_new = self.interface.is_some() && self.find_duplicate(now).is_none();
+        self.duplicate = self.interface.is_some().then_some((mac, now));
+        is_new
     }
 
-    /// Call after the IP was added to its interface.
+    /// The MAC address of another host that has lately claimed the hosted IP.
+    pub fn find_duplicate(&self, now: Instant) -> Option<String> {
+        self.duplicate.filter(|(_, at)| now < *at + DUPLICATE_MEMORY).map(|(mac, _)| format_mac(mac))
+    }
+
+    /// Call after the IP was added to its interface, and when its replies go astray.
     pub fn start_announcing(&mut self) {
         (self.phase, self.blocker, self.next_frame_at) = (Claim::HOSTED, None, self.next_frame_at.min(Instant::now()));
     }
@@ -103,19 +130,32 @@ impl Claim {
     }
 }
 
+/// The pause after the announcement that follows `sent` others.
+fn pause_after(sent: u8) -> Duration {
+    let Some(repeats) = sent.checked_sub(FRAME_COUNT - 1) else { return ANNOUNCE_INTERVAL };
+    REPEAT_INTERVAL_MAX.min(REPEAT_INTERVAL_MIN * (1 << repeats.min(8)))
+}
+
+fn format_mac(mac: Mac) -> String {
+    mac.map(|octet| format!("{octet:02x}")).join(":")
+}
+
 #[test]
-fn an_address_is_announced_three_times_and_again_when_another_host_claims_it() {
+fn an_address_is_announced_with_growing_pauses_and_when_another_host_claims_it() {
     let start = Instant::now();
     let mut claim = Claim { interface: Some("eth0".to_owned()), ..Claim::new(1, Claim::HOSTED, start) };
     let mut sent = Vec::new();
-    for millis in 0..=5_000 {
+    for millis in (0..=260_000).step_by(100) {
         let now = start + Duration::from_millis(millis);
-        if millis == 3_000 {
-            claim.handle_conflict([2, 0, 0, 0, 0, 0xab], now);
+        if [200_000, 200_100].contains(&millis) {
+            assert_eq!(claim.handle_conflict([2, 0, 0, 0, 0, 0xab], now), millis == 200_000);
         }
         sent.extend(claim.next_frame(now).map(|_| millis));
     }
-    assert_eq!(sent, [0, 200, 400, 3_000]);
+
+    assert_eq!(sent, [0, 200, 400, 1_400, 3_400, 7_400, 15_400, 31_400, 63_400, 123_400, 183_400, 200_000, 201_000]);
+    let duplicates = [300, 400].map(|second| claim.find_duplicate(start + Duration::from_secs(second)));
+    assert_eq!(duplicates, [Some("02:00:00:00:00:ab".to_owned()), None]);
 }
 
 #[test]

@@ -23,12 +23,19 @@ const KEEP_WARNING: &str =
 pub struct Settings<'a> {
     /// Reads a setting below `/proc/sys/net`.
     pub sysctl: &'a dyn Fn(&str) -> Option<u32>,
-    pub has_strict_firewalld: bool,
+
     /// The gateways of pools that do not answer probes.
     pub silent_gateways: &'a [String],
     pub advertising: AdvertisingStatus,
-    pub tunnel_error: Option<&'a io::Error>,
+    /// `None` if the agent only hosts IPs, and Cilium forwards.
+    pub forwarding: Option<Forwarding<'a>>,
     pub vlan_errors: &'a BTreeMap<u16, Arc<io::Error>>,
+}
+
+/// The inputs that matter only if the agent forwards.
+pub struct Forwarding<'a> {
+    pub has_strict_firewalld: bool,
+    pub tunnel_error: Option<&'a io::Error>,
 }
 
 /// A setting or state of the Node that breaks Egress traffic.
@@ -48,6 +55,11 @@ enum NodeFault<'a> {
     NoRoute { version: &'static str },
     #[error("the gateway {gateway} does not answer on {link}: {} in --egress-interface", suggest_gateway_fix(*vlan))]
     GatewayUnreachable { gateway: IpAddr, link: &'a str, vlan: Option<u16> },
+    #[error(
+        "{link} would not answer ARP for the pool: set net.ipv4.conf.all.arp_ignore and {} to 0 or 1",
+        sysctl_key(link, "arp_ignore")
+    )]
+    ArpIgnored { link: &'a str },
     #[error("IPv6 is disabled on {link}")]
     Ipv6Disabled { link: &'a str },
     #[error("forwarding is off: set net.{key}=1")]
@@ -95,12 +107,9 @@ impl Plan<'_> {
                 .filter(|(address, pod)| pod.is_selected() && Family::from_address(*address) == family);
             let uses_tunnel = pods.map(|(_, pod)| pod.egress_nodes().next().is_some()).max();
             uses_tunnel
-                .and_then(|it| {
-                    if self.options.is_cilium_mode {
-                        Some(NodeFault::CiliumMode)
-                    } else {
-                        self.check_family(family, it, settings).err()
-                    }
+                .and_then(|it| match settings.forwarding {
+                    Some(_) => check_family(family, it, settings).err(),
+                    None => Some(NodeFault::CiliumMode),
                 })
                 .map(|fault| fault.to_string())
                 .unwrap_or_default()
@@ -117,6 +126,11 @@ impl Plan<'_> {
         let is_on_lan = |pool: &&Pool| pool.addresses.iter().all(is_on_uplink);
         let lan_pools = self.orders.named_pools.iter().filter(is_on_lan).map(|it| it.name.clone()).collect();
         let unfenced = (self.options.keeps_without_quorum && !routed_pools.is_empty()).then(|| KEEP_WARNING.to_owned());
+        let of_mode = match settings.forwarding {
+            Some(_) => [self.check_pod_cidrs(), check_tcp_pickup(settings)],
+            None => [self.check_cilium_masquerading(), self.check_cilium_node_port()],
+        };
+
         v1::NodeHealth {
             routed_pools,
             lan_pools,
@@ -124,15 +138,7 @@ impl Plan<'_> {
             unserved_pools: unserved.collect(),
             ipv4_fault,
             ipv6_fault,
-            warnings: warning
-                .into_iter()
-                .chain(unfenced)
-                .chain(if self.options.is_cilium_mode {
-                    self.check_cilium_masquerading()
-                } else {
-                    self.check_pod_cidrs()
-                })
-                .collect(),
+            warnings: warning.into_iter().chain(unfenced).chain(of_mode.into_iter().flatten()).collect(),
             tunnel_port: self.options.tunnel_port.into(),
             except: self.options.except.iter().map(IpNet::to_string).collect(),
             bridged_pods: bridged.map(|(address, _)| address.to_string()).collect(),
@@ -177,18 +183,22 @@ impl Plan<'_> {
         ))
     }
 
-    /// The gateways of pools in whose subnet the Node has no address, each with its interface. Only their answer shows
-    /// that the interface is on that network.
-    pub fn gateways_to_probe(&self) -> BTreeSet<(IpAddr, String)> {
-        let probed = self.orders.named_pools.iter().filter_map(|pool| {
-            let link =
-                choose_link(self.network, self.options, *pool.addresses.first()?, pool.gateway, pool.vlan).ok()?;
-            let gateway = pool
-                .gateway
-                .filter(|it| self.network.find_lan_address(it.addr()).is_none_or(|own| own.link != link))?;
-            Some((gateway.addr(), self.network.links.get(&link)?.name.clone()))
-        });
-        probed.collect()
+    /// Cilium takes one address of a link as the source of the Service connections that it forwards: the lowest of IPv4,
+    /// and the first of IPv6, which is the newest.
+    fn check_cilium_node_port(&self) -> Option<String> {
+        let is_preferred = |address: &IpAddr, link: u32| {
+            let mut own = self.network.node_addresses().filter(|it| it.link == link).map(|it| it.network.addr());
+            address.is_ipv6() || own.all(|it| it.is_ipv6() || *address < it)
+        };
+
+        let leased = |address: &IpAddr| self.orders.assignments[address].epoch != 0;
+        let (address, _) =
+            self.exits.iter().find(|(it, exit)| leased(it) && !exit.is_routed && is_preferred(it, exit.link))?;
+        let remedy = if address.is_ipv4() { "use a pool above the Nodes' IPs" } else { "use a routed pool" };
+        Some(format!(
+            "Cilium may take egress IP {address} as the source of NodePort and LoadBalancer connections, which break when \
+             it moves: {remedy}"
+        ))
     }
 
     /// The name of the route link, if the address would be routed.
@@ -211,7 +221,7 @@ impl Plan<'_> {
         if family == Family::V6 && of_link(route_link, "disable_ipv6") == Some(1) {
             return Err(NodeFault::Ipv6Disabled { link: route_link });
         }
-        self.check_family(family, true, settings)?;
+        check_family(family, true, settings)?;
         let routes = network.main_routes.iter().filter(|it| Family::from_address(it.destination.addr()) == family);
         let routes = routes.filter(|it| it.gateway.is_some() || it.destination.prefix_len() == 0);
         let links: BTreeSet<_> = routes.filter(|it| leaves_cluster(it, &self.internal)).map(|it| it.link).collect();
@@ -222,7 +232,7 @@ impl Plan<'_> {
             return Err(NodeFault::NoRoute { version });
         }
         // A reply may come in by any of them.
-        let forwards_ipv4 = family == Family::V4 && !self.options.is_cilium_mode;
+        let forwards_ipv4 = family == Family::V4 && settings.forwarding.is_some();
         if let Some(name) = working.into_iter().find(|it| forwards_ipv4 && of_link(it, "forwarding") == Some(0)) {
             return Err(NodeFault::LinkForwardingOff { link: name });
         }
@@ -247,11 +257,18 @@ impl Plan<'_> {
         if let Some(gateway) = pool.gateway.filter(|it| settings.silent_gateways.contains(&it.addr().to_string())) {
             return Err(NodeFault::GatewayUnreachable { gateway: gateway.addr(), link: name, vlan: pool.vlan });
         }
-        self.check_family(family, true, settings)?;
+        check_family(family, true, settings)?;
         let defaults = self.network.main_routes.iter().filter(|it| it.destination == family.default_route());
         let is_second = defaults.map(|route| route.link != link).min() == Some(true);
+        // The IP is added as a /32, so with 2 only a Node IP can put the asker into its subnet.
+        let ignores_arp = match of_link(name, "arp_ignore").max(of_link("all", "arp_ignore")) {
+            Some(2) => self.network.find_lan_address(address).is_none_or(|own| own.link != link),
+            setting => setting == Some(8),
+        };
+
         match family {
-            Family::V4 if self.options.is_cilium_mode => Ok(()),
+            Family::V4 if ignores_arp => Err(NodeFault::ArpIgnored { link: name }),
+            Family::V4 if settings.forwarding.is_none() => Ok(()),
             Family::V4 if of_link(name, "forwarding") == Some(0) => Err(NodeFault::LinkForwardingOff { link: name }),
             Family::V4 if is_second && of_link(name, "rp_filter").max(of_link("all", "rp_filter")) == Some(1) => {
                 Err(NodeFault::StrictRpFilter { link: name })
@@ -268,31 +285,32 @@ impl Plan<'_> {
             _ => Ok(()),
         }
     }
+}
 
-    /// Checks what the agent's own forwarding needs.
-    fn check_family<'a>(
-        &self,
-        family: Family,
-        uses_tunnel: bool,
-        settings: &Settings<'a>,
-    ) -> Result<(), NodeFault<'a>> {
-        if self.options.is_cilium_mode {
-            return Ok(());
+/// Warns that a Node would not take over TCP connections after a failure.
+fn check_tcp_pickup(settings: &Settings) -> Option<String> {
+    let is_off = (settings.sysctl)("netfilter/nf_conntrack_tcp_loose") == Some(0);
+    is_off.then(|| {
+        "no TCP connection survives a failover to this Node: set net.netfilter.nf_conntrack_tcp_loose=1".to_owned()
+    })
+}
+
+/// Checks what the agent's own forwarding needs.
+fn check_family<'a>(family: Family, uses_tunnel: bool, settings: &Settings<'a>) -> Result<(), NodeFault<'a>> {
+    let Some(forwarding) = &settings.forwarding else { return Ok(()) };
+    if let Some(error) = forwarding.tunnel_error.filter(|_| uses_tunnel) {
+        return Err(NodeFault::Tunnel(error));
+    }
+    // IPv4 forwards by the setting of the incoming link, and IPv6 by the global one.
+    let link = if uses_tunnel && family == Family::V4 { Some(tunnel::NAME) } else { None };
+    let names =
+        ["all"].into_iter().chain(link).map(|link| format!("{}/conf/{link}/forwarding", sysctl_directory(family)));
+    match names.into_iter().find(|name| (settings.sysctl)(name) == Some(0)) {
+        Some(name) => Err(NodeFault::ForwardingOff { key: name.replace('/', ".") }),
+        None if uses_tunnel && family == Family::V6 && forwarding.has_strict_firewalld => {
+            Err(NodeFault::StrictFirewalld)
         }
-        if let Some(error) = settings.tunnel_error.filter(|_| uses_tunnel) {
-            return Err(NodeFault::Tunnel(error));
-        }
-        // IPv4 forwards by the setting of the incoming link, and IPv6 by the global one.
-        let link = if uses_tunnel && family == Family::V4 { Some(tunnel::NAME) } else { None };
-        let names =
-            ["all"].into_iter().chain(link).map(|link| format!("{}/conf/{link}/forwarding", sysctl_directory(family)));
-        match names.into_iter().find(|name| (settings.sysctl)(name) == Some(0)) {
-            Some(name) => Err(NodeFault::ForwardingOff { key: name.replace('/', ".") }),
-            None if uses_tunnel && family == Family::V6 && settings.has_strict_firewalld => {
-                Err(NodeFault::StrictFirewalld)
-            }
-            None => Ok(()),
-        }
+        None => Ok(()),
     }
 }
 

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use holdfast_announce::Lan;
+use holdfast_api::v1;
 use tracing::debug;
 
 use super::advertiser::Advertiser;
@@ -25,6 +26,8 @@ const LINGER: u32 = 30;
 pub struct Claims {
     pub all: BTreeMap<IpAddr, Claim>,
     pub advertiser: Advertiser,
+    /// Whether the IPs of pools were removed from their interfaces for lack of a lease, and are not back yet.
+    pub is_suspended: bool,
     /// The previous agent's addresses, each with its link.
     inherited: BTreeSet<(IpAddr, u32)>,
     /// The minimum remaining lifetime of an address on its interface, in seconds.
@@ -41,6 +44,7 @@ impl Claims {
             inherited: network.agent_addresses().map(|it| (it.network.addr(), it.link)).collect(),
             lifetime: u32::try_from(options.restart_lease.as_secs()).unwrap_or(0) + LINGER,
             probe_timeout: PROBE_TIMEOUT,
+            is_suspended: false,
             advertiser,
         };
         let route_link = claims.advertiser.link_name().and_then(|name| network.link_named(name));
@@ -62,17 +66,38 @@ impl Claims {
         self.inherited.iter().copied().filter(|(address, _)| self.all.contains_key(address)).collect()
     }
 
-    /// Ends the claims that are no longer assigned. Returns the addresses whose connections are to be handed over.
-    pub fn release_unassigned(&mut self, orders: &DesiredState) -> BTreeSet<IpAddr> {
+    /// Learns from the previous agent's routes which shared ports the inherited IPs use.
+    pub fn inherit_shared_ports(&mut self, routes: &[v1::PodRoute]) {
+        for route in routes {
+            let others = route.by_destination.iter().map(|it| (&it.source, it.realised, it.shared_block));
+            let paths = others.chain([(&route.source, route.realised, route.shared_block)]);
+
+            for (source, _, block) in paths.filter(|(_, is_realised, block)| *is_realised && *block != 0) {
+                if let Some(claim) = source.parse().ok().and_then(|address| self.all.get_mut(&address)) {
+                    claim.continuity.record_used_block(block);
+                }
+            }
+        }
+    }
+
+    /// Moves the claims that a new epoch continues into that epoch.
+    pub fn follow_epochs(&mut self, orders: &DesiredState) {
         for (address, assignment) in orders.assignments.iter().filter(|(_, it)| it.is_continued) {
             self.all.entry(*address).and_modify(|claim| claim.epoch = assignment.epoch);
         }
-        let has_ended = |address: &IpAddr, claim: &mut Claim| {
-            orders.has_assignments && orders.assignments.get(address).is_none_or(|it| it.epoch != claim.epoch)
-        };
-        // A static address stays on its Node.
-        let ended = self.all.extract_if(.., has_ended).filter(|(_, claim)| claim.is_hosted() && claim.epoch != 0);
-        ended.map(|(address, _)| address).collect()
+    }
+
+    /// The IPs of pools that this Node hosts. A static IP never leaves its Node.
+    pub fn list_leased(&self) -> impl Iterator<Item = (IpAddr, &Claim)> {
+        self.all.iter().filter(|(_, it)| it.is_hosted() && it.epoch != 0).map(|(address, it)| (*address, it))
+    }
+
+    /// A warning for each hosted IP that another host has claimed lately.
+    pub fn describe_duplicates(&self, now: Instant) -> impl Iterator<Item = String> {
+        self.all.iter().filter_map(move |(address, claim)| {
+            let mac = claim.find_duplicate(now)?;
+            Some(format!("the host with MAC address {mac} also claims egress IP {address}, and may get its replies"))
+        })
     }
 
     /// Begins a claim for each new address. Returns the exits of those that may be installed.
@@ -80,7 +105,7 @@ impl Claims {
     /// Without a lease, no address of a pool is installed, probed for or announced.
     pub fn claim_assigned(
         &mut self,
-        orders: &DesiredState,
+        orders: &mut DesiredState,
         network: &Network,
         exits: BTreeMap<IpAddr, Result<Exit, ExitError>>,
         is_leased: bool,
@@ -88,9 +113,16 @@ impl Claims {
         let (now, mut clear) = (Instant::now(), BTreeMap::new());
         for (address, exit) in exits {
             let epoch = orders.assignments[&address].epoch;
-            // The previous Node answered for a handed-over IP until a moment ago, so no other host has taken it.
-            let phase = if orders.hand_overs.contains_key(&address) { Phase::Clear } else { Claim::PROBING };
-            let claim = self.all.entry(address).or_insert_with(|| Claim::new(epoch, phase, now));
+            let claim = self.all.entry(address).or_insert_with(|| {
+                // The previous Node answered for a handed-over IP until a moment ago, so no other host has taken it.
+                let phase = if orders.hand_overs.contains_key(&address) { Phase::Clear } else { Claim::PROBING };
+                Claim::new(epoch, phase, now)
+            });
+            if let Some(received) = orders.hand_overs.remove(&address) {
+                let is_hosted = claim.is_hosted();
+                claim.continuity.receive(received, is_hosted);
+            }
+
             let link = exit.as_ref().ok().and_then(|exit| network.links.get(&exit.link));
             let was_routed = std::mem::replace(&mut claim.is_routed, exit.as_ref().is_ok_and(|exit| exit.is_routed));
             if was_routed && !claim.is_routed {

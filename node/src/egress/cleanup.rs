@@ -7,6 +7,7 @@ use std::path::Path;
 use super::advertiser::Advertiser;
 use super::fence;
 use super::ruleset::{BRIDGE, INET, SELECTED, TUNNEL};
+use super::saved_routes::SavedRoutes;
 use crate::netlink::conntrack::{Connection, Entry};
 use crate::netlink::network::Network;
 use crate::netlink::nft::{KernelTable, Transaction};
@@ -27,9 +28,7 @@ pub fn cleanup(run_dir: &Path) -> io::Result<()> {
     let pods: BTreeSet<_> = inet.set_elements(SELECTED).map(|(pod, _)| pod).collect();
     // A connection to a Service needs its entry, and has none of ours unless its source is translated.
     let is_ours = |it: &Connection| it.original_destination == it.server || it.source != it.client;
-    Entry::list(&netfilter, |it| pods.contains(&it.client.ip()) && is_ours(it))?
-        .iter()
-        .try_for_each(|it| it.remove(&netfilter))?;
+    Entry::remove_all(&netfilter, &Entry::list(&netfilter, |it| pods.contains(&it.client.ip()) && is_ours(it))?)?;
     routing::set_rules(&route, &[])?;
     // A link loses its routes with its last IPv4 address.
     let mut network = Network::read(&route)?;
@@ -38,6 +37,7 @@ pub fn cleanup(run_dir: &Path) -> io::Result<()> {
     route_link::remove(&route, &mut network)?;
     vlan::reconcile_links(&route, &mut network, None, &BTreeSet::new())?;
     Advertiser::remove_saved_config(run_dir)?;
+    SavedRoutes::new(run_dir).remove()?;
     if !KernelTable::read(&netfilter, fence::arp::TABLE)?.is_empty() {
         remove(fence::arp::TABLE)?;
     }

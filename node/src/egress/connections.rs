@@ -203,7 +203,10 @@ impl ConntrackSweeper {
         let is_affected = |it: &Connection| look_up_connection(&changed, it) == Some(&true) && !is_exempt(plan, it);
         let entries = if changed.is_empty() { Vec::new() } else { Entry::list(netlink, is_affected)? };
 
-        let (mut ended, mut tickled, mut resetting) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let mut rewritten = Vec::new();
+        let mut ended = Vec::new();
+        let mut tickled = Vec::new();
+        let mut resetting = BTreeSet::new();
         for entry in entries {
             let (connection, pod) = (entry.connection, entry.connection.client.ip());
             let [mapping, before] =
@@ -217,7 +220,7 @@ impl ConntrackSweeper {
                     if connection.can_be_added() && (source == pod || !has_shared_port(plan, &connection)) =>
                 {
                     let source = SocketAddr::new(source, connection.source.port());
-                    entry.replace(netlink, &Connection { source, ..connection })?;
+                    rewritten.push((entry, Connection { source, ..connection }));
                 }
                 ConntrackAction::Rewrite(_) | ConntrackAction::Delete => {
                     if connection.is_open() && plan.pods.get(&pod).is_some_and(|it| it.is_local) {
@@ -231,12 +234,14 @@ impl ConntrackSweeper {
             let is_hosted = mapping.is_some_and(|it| it.host_node.is_some());
             tickled.extend(Some(connection).filter(|it| it.is_established() && is_hosted));
         }
+
+        Entry::replace_all(netlink, &rewritten)?;
         if !resetting.is_empty() {
             let mut transaction = Transaction::begin();
             transaction.replace_set_elements(&ruleset::build_reset_set(resetting));
             transaction.commit(netlink)?;
         }
-        ended.iter().try_for_each(|entry| entry.remove(netlink))?;
+        Entry::remove_all(netlink, &ended)?;
         if let Err(error) = tickle::send_to_clients(&tickled) {
             warn!(%error, "failed to send tickle ACKs; some connections stall until their Pod sends");
         }

@@ -1,19 +1,19 @@
 //! This Node's desired state, accumulated from the leaders' updates.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::str::FromStr;
 
 use holdfast_api::v1;
 use ipnet::IpNet;
 
-use crate::netlink::conntrack::Connection;
+use super::continuity::Received;
 
 #[derive(Default)]
 pub struct DesiredState {
     pub assignments: BTreeMap<IpAddr, v1::Assignment>,
-    /// The conntrack entries of the IPs that another Node has just released.
-    pub hand_overs: BTreeMap<IpAddr, Vec<Connection>>,
+    /// The connections of assigned IPs, until their claims take them.
+    pub hand_overs: BTreeMap<IpAddr, Received>,
     pub nodes: BTreeMap<String, Vec<IpAddr>>,
     /// For each Node, the VLANs of the pools that select it.
     pub vlans: BTreeMap<String, BTreeSet<u16>>,
@@ -44,14 +44,22 @@ impl DesiredState {
         !egress.is_empty() && self.assignments.get(&source).is_some_and(|it| it.epoch != 0 && it.egress != egress)
     }
 
+    /// Whether the leader has withdrawn the assignment of this epoch.
+    pub fn has_withdrawn(&self, address: IpAddr, epoch: u64) -> bool {
+        self.has_assignments && self.assignments.get(&address).is_none_or(|it| it.epoch != epoch)
+    }
+
     pub fn apply_order(&mut self, order: v1::NodeOrder) {
         if let Some(assignments) = order.assignments {
             self.assignments = key_by_address(assignments.items, |it| &it.address).collect();
             self.has_assignments = true;
+            self.hand_overs
+                .retain(|address, it| self.assignments.get(address).is_some_and(|now| now.epoch == it.epoch));
         }
         for (address, hand_over) in key_by_address(order.hand_overs, |it| &it.address) {
-            self.hand_overs
-                .insert(address, hand_over.connections.iter().filter_map(|it| parse_connection(address, it)).collect());
+            if let Some(assignment) = self.assignments.get(&address) {
+                self.hand_overs.insert(address, Received::parse(address, assignment.epoch, &hand_over));
+            }
         }
         if let Some(topology) = order.topology {
             let tagged = topology.nodes.iter().filter(|node| !node.vlans.is_empty());
@@ -91,29 +99,4 @@ pub fn key_by_address<T>(
 
 fn parse_all<T: FromStr>(texts: &[String]) -> Vec<T> {
     texts.iter().filter_map(|text| text.parse().ok()).collect()
-}
-
-fn parse_connection(address: IpAddr, message: &v1::TrackedConnection) -> Option<Connection> {
-    let server = message.server.parse().ok()?;
-    Some(Connection {
-        protocol: message.protocol.try_into().ok()?,
-        client: message.pod.parse().ok()?,
-        original_destination: server,
-        source: SocketAddr::new(address, message.source_port.try_into().ok()?),
-        server,
-        timeout_seconds: message.timeout_seconds,
-        tcp_state: message.tcp_state.try_into().ok()?,
-    })
-}
-
-/// A connection as the next Egress Node will see it, which is after the DNAT of the Pod's Node.
-pub fn to_tracked_connection(connection: &Connection) -> v1::TrackedConnection {
-    v1::TrackedConnection {
-        protocol: connection.protocol.into(),
-        pod: connection.client.to_string(),
-        server: connection.server.to_string(),
-        source_port: connection.source.port().into(),
-        timeout_seconds: connection.timeout_seconds,
-        tcp_state: connection.tcp_state.into(),
-    }
 }

@@ -1,68 +1,86 @@
-//! Transfers the conntrack entries of an egress IP to its next Node.
+//! Reads the conntrack entries of an egress IP from the kernel, and writes them on its next Node.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use std::net::IpAddr;
 
-use holdfast_api::v1;
+use holdfast_api::gateway::is_in_block;
 use tracing::warn;
 
-use super::desired_state::to_tracked_connection;
+use super::continuity::Continuity;
 use super::plan::{Plan, Verdict};
 use crate::netlink::conntrack::{Connection, Entry};
 use crate::netlink::socket::Netlink;
 
-/// The most connections that are handed over at once. They are part of a heartbeat, which must stay below 4 MiB.
-const HANDED_MAX: usize = 30_000;
-
-/// The connections of addresses that this Node releases. `is_local` returns whether a Pod runs here.
+/// The connections of each of these addresses. `is_local` returns whether a Pod runs here.
 pub fn export_connections(
     netlink: &Netlink,
     addresses: &BTreeSet<IpAddr>,
     is_local: impl Fn(IpAddr) -> bool,
-) -> io::Result<Vec<v1::HandOver>> {
-    let mut entries = Entry::list(netlink, |it| addresses.contains(&it.source.ip()) && it.can_be_added())?;
-    // Established connections have the longest timeouts.
-    entries.sort_unstable_by_key(|entry| std::cmp::Reverse(entry.connection.timeout_seconds));
+) -> io::Result<BTreeMap<IpAddr, Vec<Connection>>> {
     let mut all: BTreeMap<_, _> = addresses.iter().map(|address| (*address, Vec::new())).collect();
-    for mut connection in entries.iter().take(HANDED_MAX).map(|entry| entry.connection) {
+    for mut connection in Connection::list(netlink, |it| addresses.contains(&it.source.ip()) && it.can_be_added())? {
         if is_local(connection.client.ip()) {
             // It keeps its translated port when it goes into the tunnel.
             connection.client.set_port(connection.source.port());
         }
-        all.entry(connection.source.ip()).or_default().push(to_tracked_connection(&connection));
+        all.entry(connection.source.ip()).or_default().push(connection);
     }
-    Ok(all
-        .into_iter()
-        .map(|(address, connections)| v1::HandOver { address: address.to_string(), connections })
-        .collect())
+    Ok(all)
 }
 
-/// Imports another Node's connections, but only for the Pods that the leader has sent.
-pub fn import_connections(
-    netlink: &Netlink,
-    plan: &Plan,
-    connections: impl Iterator<Item = Connection>,
-) -> io::Result<()> {
-    let key = |it: &Connection| (it.protocol, it.client, it.server);
-    let tunnelled = |it: &Connection| (it.protocol, it.source, it.server);
-    let pod = |it: &Connection| {
-        let verdict = Verdict::Snat(it.source.ip());
-        plan.pods.get(&it.client.ip()).filter(|pod| pod.paths.value_at(it.server.ip()).verdict == verdict)
-    };
-    let mut handed: HashMap<_, _> = connections.filter(|it| pod(it).is_some()).map(|it| (key(&it), it)).collect();
+/// The outcome of an import.
+#[derive(Default)]
+pub struct Import {
+    /// The connections of Pods that the leader has not sent, and those on shared ports that this Node will not use.
+    pub skipped: usize,
+    pub rejected: Vec<Connection>,
+}
+
+/// Imports an IP's pending connections.
+pub fn import_connections(netlink: &Netlink, plan: &Plan, continuity: &Continuity) -> io::Result<Import> {
+    let mut import = Import::default();
+    let mut added = Vec::new();
+    let mut of_local_pods = HashMap::new();
+    for it in continuity.pending_import().unwrap_or_default() {
+        let pod = plan.pods.get(&it.client.ip()).filter(|pod| {
+            let path = pod.paths.value_at(it.server.ip());
+            path.verdict == Verdict::Snat(it.source.ip()) && continuity.may_import(it, path.ports.shared)
+        });
+        match pod {
+            None => import.skipped += 1,
+            Some(pod) if pod.is_local => _ = of_local_pods.insert((it.protocol, it.client, it.server), *it),
+            Some(_) => added.push(*it),
+        }
+    }
+
     // The connections of this Node's own Pods are tracked here already, on their way into the tunnel.
-    let has_local = handed.values().any(|it| pod(it).is_some_and(|pod| pod.is_local));
-    let local = if has_local { Entry::list(netlink, |it| handed.contains_key(&tunnelled(it)))? } else { Vec::new() };
-    let mut result = Ok(());
-    for entry in local {
-        let Some(connection) = handed.remove(&tunnelled(&entry.connection)) else { continue };
+    let in_tunnel = |it: &Connection| (it.protocol, it.source, it.server);
+    let is_handed = |it: &Connection| of_local_pods.contains_key(&in_tunnel(it));
+    let entries = if of_local_pods.is_empty() { Vec::new() } else { Entry::list(netlink, is_handed)? };
+    let replaced = entries.into_iter().filter_map(|entry| {
         let Connection { client, original_destination, .. } = entry.connection;
-        result = result.and(entry.replace(netlink, &Connection { client, original_destination, ..connection }));
-    }
+        let handed = of_local_pods.remove(&in_tunnel(&entry.connection))?;
+        Some((entry, Connection { client, original_destination, ..handed }))
+    });
+    let replaced: Vec<_> = replaced.collect();
+    added.extend(of_local_pods.into_values());
+
     // Another Node's message must not keep this one from hosting the IP.
-    if let Err(error) = handed.values().map(|it| it.add(netlink)).fold(result, Result::and) {
-        warn!(%error, "failed to import some conntrack entries from the previous Egress Node");
+    if let Err(error) = Entry::replace_all(netlink, &replaced) {
+        warn!(%error, "failed to import the connections of this Node's own Pods");
+        import.rejected.extend(replaced.iter().map(|(_, connection)| *connection));
     }
-    Ok(())
+    let rejected = Connection::add_all(netlink, &added)?;
+    if let Some((_, error)) = rejected.first() {
+        warn!(%error, connections = rejected.len(), "the kernel rejects imported connections");
+    }
+    import.rejected.extend(rejected.into_iter().map(|(connection, _)| connection));
+    Ok(import)
+}
+
+/// Removes the connections of an IP on a block of ports.
+pub fn remove_connections(netlink: &Netlink, address: IpAddr, block: u32) -> io::Result<()> {
+    let is_affected = |it: &Connection| it.source.ip() == address && is_in_block(it.source.port(), block);
+    Entry::remove_all(netlink, &Entry::list(netlink, is_affected)?)
 }

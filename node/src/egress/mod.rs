@@ -6,18 +6,21 @@
 //! |---|---|
 //! | `options`, `failpoints`, `state` | configuration, test hooks, and the state shared with the rest of the agent |
 //! | `fence` | makes the kernel enforce the lease |
+//! | `continuity` | carries connections through a move, and decides which shared ports are safe |
 //! | `desired_state`, `backlog` | accumulate the leader's updates, and rate-limit Pod churn |
 //! | `routing` | programs the tunnel, routes and policy routing rules |
 //! | `lifetimes`, `peering`, `advertiser` | advertise routed addresses while they are leased |
 //! | `announce`, `claims` | probe for an address, install it, and announce it |
-//! | `probes`, `gateways`, `peers` | probe the reachability of gateways and Nodes |
 //! | `plan` | decides how each Pod's traffic is handled |
+//! | `probes`, `gateways`, `peers` | probe the reachability of gateways and Nodes |
 //! | `checks` | finds Node settings that would break Egress traffic |
 //! | `ruleset`, `tables` | program the plan into nftables |
 //! | `traffic` | measures where connections stop, and which source ports they use |
 //! | `holds` | keeps unknown sources on hold while a selected Pod starts |
 //! | `connections`, `hand_over` | reconcile conntrack, and transfer its entries between Nodes |
 //! | `cold_start` | starts Pods from a checkpoint after a reboot without a leader |
+//! | `forwarder` | joins the parts that forward, which an agent that only hosts IPs lacks |
+//! | `saved_routes` | keeps the routes for the next agent |
 //! | `status` | holds the status that the data plane reports |
 //! | `data_plane` | reconciles the kernel with the desired state |
 //! | `streams`, `witness` | connect to the leader, and renew leases without one |
@@ -33,10 +36,12 @@ mod claims;
 mod cleanup;
 mod cold_start;
 mod connections;
+mod continuity;
 mod data_plane;
 mod desired_state;
 mod failpoints;
 mod fence;
+mod forwarder;
 mod gateways;
 mod hand_over;
 mod holds;
@@ -49,6 +54,7 @@ mod probes;
 mod routing;
 mod ruleset;
 mod runtime;
+mod saved_routes;
 mod session;
 pub mod simulated;
 mod state;

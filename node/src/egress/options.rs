@@ -61,9 +61,14 @@ impl GatewayOptions {
     /// The links that the agent creates for other purposes, and so cannot be the `route_link`.
     pub const RESERVED_LINKS: [&str; 2] = [tunnel::NAME, route_link::PEER];
 
+    /// Whether the agent forwards the Pods' traffic, besides hosting IPs.
+    pub(super) fn forwards(&self) -> bool {
+        !self.is_cilium_mode
+    }
+
     /// Whether the agent takes part in the witness protocol, which runs through the tunnel.
     pub(super) fn uses_witnesses(&self) -> bool {
-        self.asks_witnesses && !self.is_cilium_mode
+        self.asks_witnesses && self.forwards()
     }
 
     /// Marks count down from the mask, because other programs favour small values.
@@ -71,7 +76,7 @@ impl GatewayOptions {
         self.mark_mask - (route_class.0 << self.mark_mask.trailing_zeros())
     }
 
-    /// The whole mark of the Node's ICMP errors to the Pods of other Nodes. They have no mark of another program to keep.
+    /// The whole mark of the Node's replies and ICMP errors to the Pods of other Nodes. They have no mark of another program to keep.
     pub(super) fn icmp_error_mark(&self) -> u32 {
         0x7600_3000 & !self.mark_mask
     }

@@ -42,6 +42,14 @@ pub struct Path<'a> {
     pub ports: PortBlocks,
 }
 
+impl Path<'_> {
+    /// The egress IP and its shared ports, if this Node translates to them.
+    fn find_shared_block(&self) -> Option<(IpAddr, u32)> {
+        let Verdict::Snat(source) = self.verdict else { return None };
+        (self.ports.shared != 0).then_some((source, self.ports.shared))
+    }
+}
+
 /// The source ports of a Pod, as in `PodRoute`. With the default, it keeps its own.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PortBlocks {
@@ -177,6 +185,27 @@ impl<'a> Plan<'a> {
             own_ips,
             full_blocks: BTreeSet::new(),
         }
+    }
+
+    /// Makes the SNAT of these egress IPs use other shared ports than the routes name.
+    pub fn replace_shared_blocks(&mut self, blocks: &BTreeMap<IpAddr, u32>) {
+        let replacement = |path: &Path| {
+            path.find_shared_block().and_then(|(source, now)| blocks.get(&source).filter(|it| **it != now))
+        };
+
+        for pod in self.pods.values_mut().filter(|pod| pod.paths.values().any(|path| replacement(path).is_some())) {
+            pod.paths = pod.paths.map(|path| {
+                let shared = replacement(path).copied().unwrap_or(path.ports.shared);
+                Path { ports: PortBlocks { shared, ..path.ports }, ..*path }
+            });
+        }
+    }
+
+    /// The shared ports of each egress IP whose SNAT has any.
+    pub fn list_shared_blocks(&self) -> BTreeMap<IpAddr, u32> {
+        let mut blocks = BTreeMap::new();
+        blocks.extend(self.pods.values().flat_map(|pod| pod.paths.values().filter_map(Path::find_shared_block)));
+        blocks
     }
 
     /// The link of this index, if it is an uplink and a bridge.

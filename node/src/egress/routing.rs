@@ -58,7 +58,7 @@ pub enum ExitError {
 }
 
 pub struct Routing {
-    /// The tunnel's MTU, or why it is missing. `None` in Cilium mode.
+    /// The tunnel's MTU, or why it is missing. `None` if the agent does not forward.
     pub tunnel: Option<io::Result<u32>>,
     /// The exit of each assigned address, or why it has none.
     pub exits: BTreeMap<IpAddr, Result<Exit, ExitError>>,
@@ -68,7 +68,8 @@ pub struct Routing {
 
 impl Routing {
     /// Reconciles the tunnel, routes and rules with the desired state. A failure for one address affects only that one.
-    /// `advertised_on` names the route link, if the Node advertises addresses.
+    /// `advertised_on` names the route link, if the Node advertises addresses. Without `forwards`, it removes the
+    /// tunnel and the routes, and only finds the links of the addresses.
     pub fn reconcile(
         netlink: &Netlink,
         network: &mut Network,
@@ -76,6 +77,7 @@ impl Routing {
         options: &GatewayOptions,
         advertised_on: Option<&str>,
         orders: &DesiredState,
+        forwards: bool,
     ) -> io::Result<Routing> {
         let assigned = orders.assignments.values().filter_map(|it| parse_vlan_id(it.vlan));
         let vlans = orders.vlans.get(node).into_iter().flatten().copied().chain(assigned).collect();
@@ -86,20 +88,28 @@ impl Routing {
             route_link::remove(netlink, network)?;
         }
         let route_link = advertised_on.map(|name| route_link::ensure_link(netlink, network, name).map_err(Arc::new));
-        let tunnel = if options.is_cilium_mode {
+        let tunnel = if forwards {
+            Some(
+                desired_tunnel(network, node, options, orders)
+                    .and_then(|it| Ok((it.reconcile(netlink, network)?, it.mtu))),
+            )
+        } else {
             // Its routes go with it.
             tunnel::remove(netlink, network)?;
             let link = network.link_named(tunnel::NAME);
             network.our_routes.retain(|route| Some(route.link) != link);
             None
-        } else {
-            Some(
-                desired_tunnel(network, node, options, orders)
-                    .and_then(|it| Ok((it.reconcile(netlink, network)?, it.mtu))),
-            )
         };
-        let mut tables =
-            Tables { netlink, network, options, route_link, vlan_errors, routes: Vec::new(), rules: Vec::new() };
+        let mut tables = Tables {
+            netlink,
+            network,
+            options,
+            forwards,
+            route_link,
+            vlan_errors,
+            routes: Vec::new(),
+            rules: Vec::new(),
+        };
         let tunnel = tunnel.map(|tunnel| tunnel.and_then(|(link, mtu)| tables.add_tunnel_routes(link).map(|()| mtu)));
         let exits = orders.assignments.iter().map(|(address, it)| (*address, tables.add_exit(*address, it))).collect();
         set_rules(netlink, &tables.rules)?;
@@ -214,6 +224,7 @@ struct Tables<'a> {
     netlink: &'a Netlink,
     network: &'a Network,
     options: &'a GatewayOptions,
+    forwards: bool,
     /// The route link of a Node that advertises addresses, or why it is missing.
     route_link: Option<Result<u32, Arc<io::Error>>>,
     vlan_errors: BTreeMap<u16, Arc<io::Error>>,
@@ -256,7 +267,7 @@ impl Tables<'_> {
         let vlan = parse_vlan_id(assignment.vlan);
         check_vlan(&self.vlan_errors, vlan)?;
         let link = choose_link(network, self.options, address, gateway, vlan)?;
-        let Some(gateway) = gateway.filter(|_| !self.options.is_cilium_mode) else {
+        let Some(gateway) = gateway.filter(|_| self.forwards) else {
             return Ok(Exit { link, route_class: RouteClass::DIRECT, is_routed: false });
         };
         let route_class = self.choose_route_class(link, gateway).ok_or(ExitError::MarksExhausted)?;

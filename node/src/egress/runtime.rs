@@ -110,6 +110,7 @@ impl Runtime {
                 }
                 self.state.renewals.inc();
             }
+            Output::Discarded(it) => self.state.record_discarded(&it.address, it.connections, it.reason),
             Output::Extended => _ = self.state.extensions.inc(),
             Output::Lapsed => {
                 warn!(

@@ -22,6 +22,8 @@ pub struct State {
     pub(super) renewals: Counter,
     pub(super) extensions: Counter,
     pub(super) lapses: Counter,
+    pub(super) duplicates: Counter,
+    discarded: Family<[(&'static str, &'static str); 1], Counter>,
     repairs: Family<[(&'static str, &'static str); 1], Counter>,
     connections: Family<[(&'static str, &'static str); 1], Counter>,
     steps: Family<[(&'static str, &'static str); 1], Histogram>,
@@ -30,8 +32,8 @@ pub struct State {
 
 #[derive(Default)]
 pub(super) struct Readings {
-    /// Whether Cilium handles the Pods' traffic, so that no Pod waits for the tables.
-    pub is_cilium_mode: bool,
+    /// Whether the agent forwards no Pod's traffic, so that no Pod waits for the tables.
+    pub only_hosts_ips: bool,
     /// Whether the previous agent has left its tables.
     pub has_inherited: bool,
     /// The UID of the Pod that has each address, in tables that were written without a leader.
@@ -66,8 +68,12 @@ impl Default for State {
         let connections = Family::default();
         let steps = ["steered", "tunnelled", "arrived", "left", "answered"];
         drop(steps.map(|step| connections.get_or_create_owned(&[("step", step)])));
+        let discarded = Family::default();
+        drop(["import", "limit", "unacknowledged"].map(|reason| discarded.get_or_create_owned(&[("reason", reason)])));
         State {
             repairs,
+            discarded,
+            duplicates: Counter::default(),
             connections,
             extensions: Counter::default(),
             pods: watch::Sender::new(None),
@@ -95,6 +101,11 @@ impl State {
         self.repairs.get_or_create(&[("what", what)]).inc();
     }
 
+    pub(super) fn record_discarded(&self, address: &str, connections: usize, reason: &'static str) {
+        warn!(address, connections, reason, "discarded connections of an egress IP that moves");
+        self.discarded.get_or_create(&[("reason", reason)]).inc_by(connections as u64);
+    }
+
     pub(super) fn count_connections(&self, step: &'static str, count: u64) {
         self.connections.get_or_create(&[("step", step)]).inc_by(count);
     }
@@ -119,7 +130,7 @@ impl State {
     /// Waits until the tables contain a Pod. `had_them` means that an earlier sandbox of the Pod had the same
     /// addresses.
     pub async fn wait_for_pod(&self, uid: &str, addresses: &[IpAddr], had_them: bool) {
-        if self.readings().is_cilium_mode {
+        if self.readings().only_hosts_ips {
             return;
         }
         let is_inherited = had_them && self.readings().has_inherited;
@@ -141,6 +152,10 @@ impl State {
             self.repairs.clone(),
         );
         registry.register("egress_connections", "New connections by the step of their path", self.connections.clone());
+        let help = "Connections that a move of their egress IP did not hand over";
+        registry.register("egress_discarded_connections", help, self.discarded.clone());
+        let help = "ARP and NDP packets in which another host claimed an egress IP of this Node";
+        registry.register("egress_duplicate_claims", help, self.duplicates.clone());
         let help = "Packets that left the cluster before the agent knew their Pod's IP";
         registry.register("egress_unknown_pod_packets", help, ConstCounter::new(readings.unknown));
         registry.register("lease_lapses", "Leases that expired while this Node hosted egress IPs", self.lapses.clone());

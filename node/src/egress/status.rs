@@ -49,14 +49,20 @@ impl Reporter {
         Reporter { next: DataPlaneStatus::default(), sent: None, session, state }
     }
 
-    /// Records that the kernel has this plan, which reflects the orders up to `applied`.
-    pub fn record_plan(&mut self, node: &str, plan: &Plan, applied: OrderId) {
+    /// Chooses the Nodes to probe through the tunnel.
+    pub fn choose_peers(&mut self, node: &str, plan: &Plan) {
         let nodes = &plan.orders.nodes;
         let later = nodes.range::<str, _>((Excluded(node), Unbounded)).map(|(name, _)| name);
         let neighbours = later.chain(nodes.keys().take_while(|name| name.as_str() < node)).take(NEIGHBOURS);
+
         let egress_nodes = plan.local_pods().flat_map(|(_, pod)| pod.egress_nodes()).map(str::to_owned);
-        self.next.peers = egress_nodes.chain(neighbours.cloned()).filter(|_| !plan.options.is_cilium_mode).collect();
+        self.next.peers = egress_nodes.chain(neighbours.cloned()).collect();
+    }
+
+    /// Records that the kernel has this plan, which reflects the orders up to `applied`.
+    pub fn record_plan(&mut self, plan: &Plan, applied: OrderId) {
         self.next.applied = applied;
+
         let selected = plan.pods.values().filter(|pod| pod.is_selected()).scan(0, |bytes, pod| {
             let mut route = pod.route.clone();
             // Of another Node's Pod, the leader reads only sources and ports. Its CIDRs would crowd out other Pods.
@@ -76,9 +82,17 @@ impl Reporter {
         let readings = self.state.readings();
         let carried = claims.all.iter().map(|(address, claim)| {
             let Count { packets, bytes } = readings.sent.get(address).map(|(_, count)| *count).unwrap_or_default();
-            let (realised, obstacle) = (claim.is_hosted(), claim.blocker.clone().unwrap_or_default());
-            let (address, epoch) = (address.to_string(), claim.epoch);
-            v1::CarriedAddress { address, epoch, realised, obstacle, packets, bytes, is_leased: false }
+
+            v1::CarriedAddress {
+                address: address.to_string(),
+                epoch: claim.epoch,
+                realised: claim.is_hosted() && (claim.epoch == 0 || !claims.is_suspended),
+                obstacle: claim.blocker.clone().unwrap_or_default(),
+                packets,
+                bytes,
+                kept_shared_block: claim.continuity.kept_block(),
+                ..v1::CarriedAddress::default()
+            }
         });
         self.next.report.carried = carried.collect();
         // kube-proxy puts the addresses of all Services on a dummy link.

@@ -9,7 +9,7 @@ use super::plan::Plan;
 use super::ruleset::{self, BRIDGE, INET, SelectedTraffic, TUNNEL};
 use super::state::State;
 use crate::netlink::conntrack;
-use crate::netlink::nft::{self, Count, KernelTable, Transaction};
+use crate::netlink::nft::{self, KernelTable, Transaction};
 use crate::netlink::socket::Netlink;
 
 /// The kernel loads these on demand, unless they are built in.
@@ -20,7 +20,20 @@ pub fn read_fence_checks(netlink: &Netlink) -> io::Result<KernelTable> {
     Ok(KernelTable::read(netlink, fence::TABLE)?.filter_by_name(|name| !fence::is_in_grant_table(name)))
 }
 
-/// Commits the differences, if any. Returns whether the table that steers Pods was missing, or in Cilium mode the fence.
+/// Commits the fence's checks, and removes the tables that forward. Returns whether the fence was missing.
+pub fn write_fence_only(netlink: &Netlink, plan: &Plan) -> io::Result<bool> {
+    let mut transaction = Transaction::begin();
+    let was_missing = update_fence(&mut transaction, netlink, plan)?;
+
+    for id in [INET, TUNNEL, BRIDGE] {
+        if !KernelTable::read(netlink, id)?.is_empty() {
+            transaction.remove_table(id);
+        }
+    }
+    commit(transaction, netlink).map(|()| was_missing)
+}
+
+/// Commits the differences, if any. Returns whether the table that steers Pods was missing.
 pub fn write_tables(
     netlink: &Netlink,
     plan: &Plan,
@@ -28,21 +41,17 @@ pub fn write_tables(
     deselected: &SelectedTraffic,
 ) -> io::Result<bool> {
     let mut transaction = Transaction::begin();
-    let checks = read_fence_checks(netlink)?;
-    if checks.is_empty() {
-        transaction.ensure_table(&fence::build_closed_table());
-    }
-    transaction.reconcile_table(&plan.build_fence_checks(), &checks);
-    fence::arp::update_table(&mut transaction, netlink, &plan.fenced_networks(), &plan.uplinks)?;
+    update_fence(&mut transaction, netlink, plan)?;
+
     let inet = KernelTable::read(netlink, INET)?;
+    let was_missing = inet.is_empty();
     let known: BTreeSet<_> = inet.set_elements("pods").map(|(pod, _)| pod).collect();
     let new_pods = || plan.local_pods().map(|(pod, _)| pod).filter(|pod| !known.contains(pod));
-    let forwards = !plan.options.is_cilium_mode;
-    let was_missing = if forwards { inet.is_empty() } else { checks.is_empty() };
+
     for (id, table, present) in [
-        (INET, forwards.then(|| plan.build_inet_table(mtu)), inet),
+        (INET, Some(plan.build_inet_table(mtu)), inet),
         (TUNNEL, mtu.map(|_| plan.build_tunnel_table()), KernelTable::read(netlink, TUNNEL)?),
-        (BRIDGE, plan.build_bridge_table(deselected).filter(|_| forwards), KernelTable::read(netlink, BRIDGE)?),
+        (BRIDGE, plan.build_bridge_table(deselected), KernelTable::read(netlink, BRIDGE)?),
     ] {
         match table {
             Some(table) => {
@@ -55,11 +64,27 @@ pub fn write_tables(
             None => transaction.remove_table(id),
         }
     }
+    commit(transaction, netlink).map(|()| was_missing)
+}
+
+/// Returns whether the fence is missing.
+fn update_fence(transaction: &mut Transaction, netlink: &Netlink, plan: &Plan) -> io::Result<bool> {
+    let checks = read_fence_checks(netlink)?;
+    if checks.is_empty() {
+        transaction.ensure_table(&fence::build_closed_table());
+    }
+
+    transaction.reconcile_table(&plan.build_fence_checks(), &checks);
+    fence::arp::update_table(transaction, netlink, &plan.fenced_networks(), &plan.uplinks)?;
+    Ok(checks.is_empty())
+}
+
+fn commit(transaction: Transaction, netlink: &Netlink) -> io::Result<()> {
     match transaction.commit(netlink) {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Unsupported) => {
             Err(io::Error::other(format!("{error}: a kernel module may be missing: run `modprobe -a {MODULES}`")))
         }
-        result => result.map(|()| was_missing),
+        result => result,
     }
 }
 
@@ -71,12 +96,6 @@ pub fn pin_nat_hooks(netlink: &Netlink) -> io::Result<()> {
 }
 
 pub fn read_counters(netlink: &Netlink, plan: &Plan, state: &State) -> io::Result<()> {
-    if plan.options.is_cilium_mode {
-        // Cilium's traffic passes no counter of ours.
-        let hosted = plan.exits.keys().map(|it| (*it, (plan.orders.assignments[it].egress.clone(), Count::default())));
-        state.readings().sent = hosted.collect();
-        return Ok(());
-    }
     let (inet, bridge) = (nft::read_counters(netlink, INET)?, nft::read_counters(netlink, BRIDGE)?);
     let snat_failures = conntrack::read_insert_failures(netlink)?;
     let sent = plan.orders.assignments.iter().filter_map(|(address, assignment)| {

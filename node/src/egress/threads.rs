@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::advertiser::Advertiser;
 use super::claims::Claims;
 use super::cold_start::ColdStart;
-use super::data_plane::{DataPlane, Event};
+use super::data_plane::{Channels, DataPlane, Event};
 use super::failpoints::Failpoints;
 use super::fence::{Fence, Writer};
 use super::options::GatewayOptions;
@@ -19,7 +19,7 @@ use super::runtime::Runtime;
 use super::session::Session;
 use super::state::State;
 use super::streams::open_streams;
-use super::traffic::spawn_monitor;
+
 use super::witness::Witness;
 use crate::controller::Controller;
 use crate::netlink::network::Network;
@@ -51,20 +51,11 @@ pub async fn run(
     let (advertiser, permits, advertising) =
         Advertiser::start(&options, &run_dir, &fence, move || drop(peers_changed.send(Event::KernelChanged)))?;
     let claims = Claims::inherit(fence.allowed_ips(), &Network::read(&Netlink::open_route()?)?, &options, advertiser);
+    let channels = Channels { statuses: to_session, events: to_plane.clone() };
+    let node = controller.agent.node.clone();
+    let plane = DataPlane::open(node, options.clone(), state.clone(), &run_dir, cold_start, claims, channels)?;
+    let plane = thread::Builder::new().name("data-plane".to_owned()).spawn(move || plane.run(&events))?;
     let failpoints = Failpoints(Some(run_dir));
-    let plane = DataPlane::open(
-        controller.agent.node.clone(),
-        options.clone(),
-        state.clone(),
-        failpoints.clone(),
-        cold_start,
-        claims,
-        to_session,
-    )?;
-    let measured = to_plane.clone();
-    let measured = move |it| drop(measured.send(Event::Measured(Box::new(it))));
-    let monitor = spawn_monitor(controller.agent.node.clone(), state.clone(), measured)?;
-    let plane = thread::Builder::new().name("data-plane".to_owned()).spawn(move || plane.run(&events, &monitor))?;
     let ((stop_sender, stop_receiver), (end_sender, mut ended)) = (oneshot::channel(), oneshot::channel());
     let stop_plane = to_plane.clone();
     let session = async move {

@@ -10,7 +10,7 @@ use netlink_packet_netfilter::conntrack::{
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProtoFamily};
 
 use super::ip::{Family, from_octets, octets};
-use super::socket::{Attributes, Netlink, Requests, attribute, ignore_not_found, nested_attribute};
+use super::socket::{Attributes, BATCH_MAX, Netlink, Requests, attribute, ignore_not_found, nested_attribute};
 
 pub const TCP: u8 = 6;
 pub const UDP: u8 = 17;
@@ -66,22 +66,50 @@ impl Entry {
         })
     }
 
-    pub fn remove(&self, netlink: &Netlink) -> io::Result<()> {
-        ignore_not_found(netlink.request("removing a connection", 0, self.delete_message()))
+    pub fn remove_all(netlink: &Netlink, entries: &[Entry]) -> io::Result<()> {
+        for batch in entries.chunks(BATCH_MAX) {
+            let mut requests = Requests::default();
+            for entry in batch {
+                requests.push("removing a connection", 0, entry.delete_message());
+            }
+
+            netlink.send_batch(&requests)?.into_iter().try_for_each(|(_, error)| ignore_not_found(Err(error)))?;
+        }
+        Ok(())
     }
 
-    /// Tracks the same connection with another NAT.
-    pub fn replace(&self, netlink: &Netlink, connection: &Connection) -> io::Result<()> {
-        let mut requests = Requests::default();
-        requests.push("removing a connection", 0, self.delete_message());
-        requests.push("adding a connection", NLM_F_CREATE | NLM_F_EXCL, connection.create_message());
-        // A packet that comes between the two makes an entry with another port.
-        match ignore_not_found(netlink.send_changes(&requests)) {
-            Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-                ignore_already_exists(ignore_not_found(netlink.send_changes(&requests)))
+    /// Tracks each entry's connection with another NAT.
+    pub fn replace_all(netlink: &Netlink, changes: &[(Entry, Connection)]) -> io::Result<()> {
+        for batch in changes.chunks(BATCH_MAX / 2) {
+            // A packet that comes between a removal and its addition makes an entry with another port.
+            let overtaken = Entry::try_replace(netlink, &batch.iter().collect::<Vec<_>>())?;
+            if !overtaken.is_empty() {
+                Entry::try_replace(netlink, &overtaken)?;
             }
-            replaced => replaced,
         }
+        Ok(())
+    }
+
+    /// Returns the changes whose connection had an entry again.
+    fn try_replace<'a>(
+        netlink: &Netlink,
+        changes: &[&'a (Entry, Connection)],
+    ) -> io::Result<Vec<&'a (Entry, Connection)>> {
+        let mut requests = Requests::default();
+        for (entry, connection) in changes {
+            requests.push("removing a connection", 0, entry.delete_message());
+            requests.push("adding a connection", NLM_F_CREATE | NLM_F_EXCL, connection.create_message());
+        }
+
+        let mut overtaken = Vec::new();
+        for (index, error) in netlink.send_batch(&requests)? {
+            match error.kind() {
+                ErrorKind::NotFound => {}
+                ErrorKind::AlreadyExists => overtaken.extend(changes.get(index / 2).copied()),
+                _ => return Err(io::Error::new(error.kind(), format!("replacing a connection: {error}"))),
+            }
+        }
+        Ok(overtaken)
     }
 
     fn delete_message(&self) -> NetfilterMessage {
@@ -101,14 +129,32 @@ impl Connection {
         self.protocol == TCP && (TCP_CONNTRACK_ESTABLISHED..=TCP_CONNTRACK_CLOSE_WAIT).contains(&self.tcp_state)
     }
 
-    /// Whether [`Connection::add`] supports the protocol.
+    /// Whether [`Connection::add_all`] supports the protocol.
     pub fn can_be_added(&self) -> bool {
         matches!(self.protocol, TCP | UDP)
     }
 
-    /// Creates the conntrack entry, unless a packet has already created it.
-    pub fn add(&self, netlink: &Netlink) -> io::Result<()> {
-        ignore_already_exists(netlink.request("adding a connection", NLM_F_CREATE | NLM_F_EXCL, self.create_message()))
+    /// Lists the matching connections of the default zone.
+    pub fn list(netlink: &Netlink, is_wanted: impl Fn(&Connection) -> bool) -> io::Result<Vec<Connection>> {
+        netlink.dump("listing connections", build_message(None, ConntrackMessage::Get(Vec::new())), |payload| {
+            parse_entry(Attributes::from_netfilter(payload)).map(|(connection, _)| connection).filter(&is_wanted)
+        })
+    }
+
+    /// Creates the conntrack entries, unless packets have already created them. Returns those that the kernel rejects.
+    pub fn add_all(netlink: &Netlink, connections: &[Connection]) -> io::Result<Vec<(Connection, io::Error)>> {
+        let mut rejected = Vec::new();
+        for batch in connections.chunks(BATCH_MAX) {
+            let mut requests = Requests::default();
+            for connection in batch {
+                requests.push("adding a connection", NLM_F_CREATE | NLM_F_EXCL, connection.create_message());
+            }
+
+            let errors =
+                netlink.send_batch(&requests)?.into_iter().filter(|(_, it)| it.kind() != ErrorKind::AlreadyExists);
+            rejected.extend(errors.filter_map(|(index, error)| Some((*batch.get(index)?, error))));
+        }
+        Ok(rejected)
     }
 
     fn create_message(&self) -> NetfilterMessage {
@@ -144,10 +190,6 @@ pub fn read_insert_failures(netlink: &Netlink) -> io::Result<u64> {
     let of_cpu = |payload: &[u8]| Attributes::from_netfilter(payload).get_array(CTA_STATS_INSERT_FAILED);
     let counts = netlink.dump("reading the statistics of conntrack", build_message(None, request), of_cpu)?;
     Ok(counts.into_iter().map(|count| u64::from(u32::from_be_bytes(count))).sum())
-}
-
-fn ignore_already_exists(added: io::Result<()>) -> io::Result<()> {
-    added.or_else(|error| if error.kind() == ErrorKind::AlreadyExists { Ok(()) } else { Err(error) })
 }
 
 fn build_message(about: Option<&Connection>, message: ConntrackMessage) -> NetfilterMessage {

@@ -37,6 +37,7 @@ const IFA_PROTO: u16 = 11;
 const RTA_DST: u16 = 1;
 const RTA_TABLE: u16 = 15;
 
+#[derive(Clone)]
 pub struct Link {
     pub name: String,
     /// `bridge`, `veth` and so on. It is empty for hardware.
@@ -75,6 +76,7 @@ pub struct Route {
     pub link: u32,
 }
 
+#[derive(Clone)]
 pub struct Network {
     pub links: BTreeMap<u32, Link>,
     /// In the order in which the kernel tries them as a source.

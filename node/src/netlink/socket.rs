@@ -1,11 +1,12 @@
 //! A netlink socket. The kernel processes a request before `send` returns, so nothing here blocks.
 
+use std::borrow::Cow;
 use std::cell::Cell;
 use std::io::{self, ErrorKind};
 
 use netlink_packet_core::{
-    DefaultNla, Emitable, NLA_F_NESTED, NLM_F_DUMP, NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR, NetlinkBuffer,
-    NetlinkHeader, NetlinkMessage, NetlinkPayload, NetlinkSerializable, Nla, NlasIterator,
+    DefaultNla, Emitable, NLA_F_NESTED, NLA_TYPE_MASK, NLM_F_DUMP, NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR,
+    NetlinkBuffer, NetlinkHeader, NetlinkMessage, NetlinkPayload, NetlinkSerializable, Nla,
 };
 use netlink_sys::{Socket, protocols};
 use rustix::net::sockopt::set_socket_send_buffer_size_force;
@@ -15,16 +16,19 @@ const DATAGRAM_MAX: usize = 64 << 10;
 /// A transaction of nftables is one datagram, however large. This is only a bound, and takes no memory.
 const SEND_BUFFER: usize = 256 << 20;
 
+/// The most requests for [`Netlink::send_batch`].
+pub const BATCH_MAX: usize = 128;
+
 /// Requests that are sent together.
 #[derive(Default)]
 pub struct Requests {
     bytes: Vec<u8>,
     /// A description of each request, for errors. The index is its sequence number.
-    purposes: Vec<String>,
+    purposes: Vec<Cow<'static, str>>,
 }
 
 impl Requests {
-    pub fn push(&mut self, purpose: impl Into<String>, flags: u16, message: impl NetlinkSerializable) {
+    pub fn push(&mut self, purpose: impl Into<Cow<'static, str>>, flags: u16, message: impl NetlinkSerializable) {
         let mut message = NetlinkMessage::new(NetlinkHeader::default(), NetlinkPayload::InnerMessage(message));
         message.header.flags = NLM_F_REQUEST | flags;
         message.header.sequence_number = u32::try_from(self.count()).unwrap_or(u32::MAX);
@@ -40,22 +44,30 @@ impl Requests {
     }
 
     /// Calls `answer` with each payload in a datagram, and returns the first error.
-    pub(super) fn parse_replies(&self, mut datagram: &[u8], mut answer: impl FnMut(&[u8])) -> io::Result<()> {
+    pub(super) fn parse_replies(&self, datagram: &[u8], answer: impl FnMut(&[u8])) -> io::Result<()> {
         let mut result = Ok(());
+        Requests::split_replies(datagram, answer, |sequence, error| {
+            if result.is_ok() {
+                result = Err(self.annotate_error(sequence, &error));
+            }
+        });
+        result
+    }
+
+    /// Calls `answer` with each payload in a datagram, and `fail` with each error and the number of its request.
+    fn split_replies(mut datagram: &[u8], mut answer: impl FnMut(&[u8]), mut fail: impl FnMut(u32, io::Error)) {
         while let Ok(message) = NetlinkBuffer::new_checked(datagram) {
             if !matches!(message.message_type(), NLMSG_ERROR | NLMSG_DONE) {
                 answer(message.payload());
             } else if let Some(code @ ..0) = message.payload().first_chunk().copied().map(i32::from_ne_bytes) {
-                let error = io::Error::from_raw_os_error(code.saturating_neg());
-                result = result.and(Err(self.annotate_error(message.sequence_number(), &error)));
+                fail(message.sequence_number(), io::Error::from_raw_os_error(code.saturating_neg()));
             }
             datagram = datagram.get((message.length() as usize).next_multiple_of(4)..).unwrap_or_default();
         }
-        result
     }
 
     fn annotate_error(&self, sequence: u32, error: &io::Error) -> io::Error {
-        let purpose = self.purposes.get(sequence as usize).map_or("netlink", String::as_str);
+        let purpose = self.purposes.get(sequence as usize).map_or("netlink", Cow::as_ref);
         io::Error::new(error.kind(), format!("{purpose}: {error}"))
     }
 }
@@ -92,7 +104,12 @@ impl Netlink {
         Ok(self)
     }
 
-    pub fn request(&self, purpose: impl Into<String>, flags: u16, message: impl NetlinkSerializable) -> io::Result<()> {
+    pub fn request(
+        &self,
+        purpose: impl Into<Cow<'static, str>>,
+        flags: u16,
+        message: impl NetlinkSerializable,
+    ) -> io::Result<()> {
         let mut requests = Requests::default();
         requests.push(purpose, flags, message);
         self.send_changes(&requests)
@@ -109,7 +126,7 @@ impl Netlink {
     /// Lists objects. `read` gets each without its netlink header, and returns `None` to skip it.
     pub fn dump<T>(
         &self,
-        purpose: &str,
+        purpose: &'static str,
         message: impl NetlinkSerializable,
         mut read: impl FnMut(&[u8]) -> Option<T>,
     ) -> io::Result<Vec<T>> {
@@ -117,6 +134,27 @@ impl Netlink {
         requests.push(purpose, NLM_F_DUMP, message);
         self.send(&requests, |payload| found.extend(read(payload)))?;
         Ok(found)
+    }
+
+    /// Sends changes that succeed or fail independently. Returns the errors, each with the index of its request. The
+    /// socket has room for the errors of [`BATCH_MAX`] requests.
+    pub fn send_batch(&self, requests: &Requests) -> io::Result<Vec<(usize, io::Error)>> {
+        self.socket.send(&requests.bytes, 0).map_err(|error| requests.annotate_error(0, &error))?;
+        self.changes.update(|count| count + 1);
+
+        let mut errors = Vec::new();
+        let mut datagram = Vec::with_capacity(DATAGRAM_MAX);
+        let mut overflow = None;
+        loop {
+            datagram.clear();
+            match self.socket.recv(&mut datagram, 0) {
+                Ok(_) => {
+                    Requests::split_replies(&datagram, |_| {}, |index, error| errors.push((index as usize, error)));
+                }
+                Err(error) if error.kind() == ErrorKind::WouldBlock => return overflow.map_or(Ok(errors), Err),
+                Err(error) => overflow = Some(requests.annotate_error(0, &error)),
+            }
+        }
     }
 
     /// Returns the first error. All replies are still read, so that none is mistaken for that of a later request.
@@ -152,14 +190,32 @@ impl<'a> Attributes<'a> {
     }
 
     pub fn entries(self) -> impl Iterator<Item = (u16, Attributes<'a>)> {
-        NlasIterator::new(self.0).map_while(Result::ok).map(|attribute| {
-            let (kind, length) = (attribute.kind(), usize::from(attribute.length()));
-            (kind, Attributes(&attribute.into_inner()[4..length]))
-        })
+        let mut rest = self;
+        std::iter::from_fn(move || rest.take_first())
     }
 
-    pub fn get(self, kind: u16) -> Option<Attributes<'a>> {
-        self.entries().find(|(found, _)| *found == kind).map(|(_, value)| value)
+    pub fn get(mut self, kind: u16) -> Option<Attributes<'a>> {
+        loop {
+            match self.take_first()? {
+                (found, value) if found == kind => return Some(value),
+                _ => {}
+            }
+        }
+    }
+
+    /// A dump of conntrack has millions of attributes, and a move waits for it. So this reads the four bytes of the header
+    /// itself.
+    fn take_first(&mut self) -> Option<(u16, Attributes<'a>)> {
+        let &[length_0, length_1, kind_0, kind_1, ..] = self.0 else { return None };
+        let length = u16::from_ne_bytes([length_0, length_1]) as usize;
+        if length < 4 || length > self.0.len() {
+            return None;
+        }
+
+        let value = Attributes(&self.0[4..length]);
+        let next = (length + 3) & !3;
+        self.0 = if next < self.0.len() { &self.0[next..] } else { &[] };
+        Some((u16::from_ne_bytes([kind_0, kind_1]) & NLA_TYPE_MASK, value))
     }
 
     pub fn get_array<const N: usize>(self, kind: u16) -> Option<[u8; N]> {

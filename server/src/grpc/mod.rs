@@ -42,6 +42,7 @@ use std::time::{Duration, Instant};
 use axum::middleware;
 use futures::future::BoxFuture;
 use holdfast_api::FILE_DESCRIPTOR_SET;
+use holdfast_api::gateway::REPORT_BYTES_MAX;
 use holdfast_api::tls::Credentials;
 use holdfast_api::v1::agent_server::AgentServer;
 use holdfast_api::v1::cluster_server::ClusterServer;
@@ -118,7 +119,8 @@ async fn serve_node(
     let (gateway, leading) = GatewayService::new(node.clone(), bridged, gateway.flatten());
     // No other task may delay the renewal of leases.
     let leading = async { if let Some(threads) = &threads { threads.run(leading).await } else { leading.await } };
-    let more = |routes: Routes| routes.add_service(peers).add_service(agents).add_service(GatewayServer::new(gateway));
+    let gateway = GatewayServer::new(gateway).max_decoding_message_size(REPORT_BYTES_MAX);
+    let more = |routes: Routes| routes.add_service(peers).add_service(agents).add_service(gateway);
     // The streams of agents never end by themselves. They end with `leading`.
     let shutdown = async {
         tokio::select! {

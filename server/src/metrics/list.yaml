@@ -644,6 +644,8 @@
     - name: gateway_renewals_total
       help: Agent leases renewed by this replica
       panel: Lease renewals
+    - name: gateway_discarded_connections_total
+      help: Handed-over connections that this replica has discarded, because their IP did not move as planned
     - name: gateway_move_duration_seconds
       help: Time for the previous Node to release an egress IP, or for the new Node to take it
       histogram: true
@@ -771,6 +773,11 @@
       help: Repairs of kernel state that another process had changed
       labels: {what: [addresses, fence, routes, tables]}
       panel: Datapath repairs
+    - name: agent_egress_discarded_connections_total
+      help: Connections that a move of their egress IP did not hand over
+      labels: {reason: [import, limit, unacknowledged]}
+    - name: agent_egress_duplicate_claims_total
+      help: ARP and NDP packets in which another host claimed an egress IP of this Node
     - name: agent_egress_step_duration_seconds
       help: Duration of each step of a datapath update
       histogram: true

@@ -1,6 +1,6 @@
 //! The limits that users can reach, from the constants that enforce them.
 
-use holdfast_api::gateway::PORT_DEPTH_MAX;
+use holdfast_api::gateway::{HAND_OVER_MAX, PORT_DEPTH_MAX};
 use holdfast_k8s_manifests as manifests;
 use holdfast_k8s_objects::crds;
 use holdfast_k8s_status as status;
@@ -59,7 +59,7 @@ fn the_page_is_current() {
         ("Destinations of an Egress, and excluded destinations", grouped(annotations::DESTINATIONS_MAX)),
         ("Egress IPs assigned to one Node (`node.antrea.io/max-egress-ips`)", grouped(CAPACITY_MAX)),
         ("Pods of one egress IP that get their own SNAT port block", grouped(1_u32 << (PORT_DEPTH_MAX - 1))),
-        ("Conntrack entries handed over in one planned move", private("node/src/egress/hand_over.rs", "HANDED_MAX")),
+        ("Conntrack entries handed over in one planned move", grouped(HAND_OVER_MAX)),
         ("An agent's lease or restart lease", format!("{} minutes", LEASE_MAX.as_secs() / 60)),
         ("Moves in one `holdfast rebalance`", private("statemachine/src/ledger/nodes.rs", "MAX_MOVES")),
     ]);

@@ -4,11 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use crate::machine::Machine;
+use crate::ports::PortUsage;
 
 #[derive(Default)]
 pub struct Checker {
     /// The Nodes that must not lose their lease while they pass an IP.
     pub healthy: BTreeSet<usize>,
+    pub ports: BTreeMap<IpAddr, PortUsage>,
+    /// An agent of 0.1.0 has no shared ports, and cannot tell a new leader which are in use.
+    pub ignores_ports: bool,
     passing: BTreeSet<usize>,
     /// The newest Egress whose Pods have left from each IP.
     newest_users: BTreeMap<IpAddr, String>,
@@ -32,9 +36,19 @@ impl Checker {
                 if let Some(route) = self.find_wrong_source(machine, ip) {
                     return Some(format!("{name} gives a Pod another Egress's IP: {route}"));
                 }
+                let violation = self.ports.entry(ip).or_default().use_host(machine, ip);
+                if violation.is_some() && !self.ignores_ports {
+                    return violation;
+                }
             }
         }
         None
+    }
+
+    /// Only the agents' routes tell a new leader which shared ports an IP has used. Call it when a leader is elected.
+    pub fn forget_unrouted_ips(&mut self, machines: &[Machine]) {
+        let routes = || machines.iter().filter(|it| it.has_agent()).flat_map(|it| &it.boot.routes);
+        self.ports.retain(|ip, _| routes().any(|it| it.source == ip.to_string()));
     }
 
     /// An Egress may use its IP until the next one does, and never again.
@@ -44,7 +58,11 @@ impl Checker {
             if route.egress < *newest {
                 return Some(format!("{route:?}, after {newest}"));
             }
-            newest.clone_from(&route.egress);
+            if route.egress > *newest {
+                // The next Egress of an IP gives out all its ports anew.
+                self.ports.remove(&ip);
+                newest.clone_from(&route.egress);
+            }
         }
         None
     }

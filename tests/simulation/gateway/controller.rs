@@ -10,14 +10,14 @@ use holdfast_egress::engine::{
 use holdfast_egress::{GatewayOptions, may_serve_agents};
 use holdfast_k8s_selection::PodAddress;
 use holdfast_statemachine::command::RaiseRules;
-use holdfast_statemachine::rules::NEWEST;
+
 use holdfast_statemachine::session::Liveness;
 use holdfast_statemachine::store::restored_rows;
 use holdfast_statemachine::{Action, Adopt, Command, Entry, Key, Ledger, Mode, Row, Source};
 use rand::RngExt;
 
 use crate::api::Api;
-use crate::machine::{Machine, NodeFault, RESTART_LEASE};
+use crate::machine::{Machine, RESTART_LEASE};
 use crate::network::{Network, Request, pop_due};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,6 +43,72 @@ struct Leader {
     listed_pods: Option<BTreeMap<IpAddr, PodAddress>>,
 }
 
+/// A leader that runs on in the minority of a partition. Its proposals never commit.
+struct Deposed {
+    leader: Leader,
+    term: u64,
+    /// Until then it takes itself for the leader.
+    leads_until: Instant,
+}
+
+impl Leader {
+    /// Queues the requests that have arrived on the streams of its term, and renews leases.
+    fn run_renewer(&mut self, term: u64, is_leader: bool, machines: &[Machine], network: &mut Network) -> Option<()> {
+        let now = network.now;
+        let is_heard: Vec<bool> = machines.iter().map(|it| it.reaches_leader(term, network)).collect();
+        loop {
+            let mut heard = network.streams.iter_mut().filter(|(_, it)| it.term == term && is_heard[it.machine]);
+            let (stream, machine, request) =
+                heard.find_map(|(id, it)| Some((*id, it.machine, pop_due(&mut it.requests, now)?)))?;
+            let node = machines[machine].name.clone();
+
+            self.inputs.push_back(match request {
+                Request::Hello(hello) => Input::Opened { stream, hello },
+                Request::Close => Input::Closed { node, stream },
+                Request::Heartbeat(report) => {
+                    let renewal = self.renewer.begin_renewal(stream, &report, now);
+                    if let Some(grant) =
+                        renewal.and_then(|it| self.renewer.finish_renewal(it, is_leader, self.last_turn, now))
+                    {
+                        network.send_response(stream, StreamOutput::Order(Box::new(grant)));
+                    }
+                    Input::Heartbeat { node, stream, report, is_renewed: renewal.is_some() }
+                }
+            });
+        }
+    }
+
+    /// Sends the outputs for streams, and returns the others. A deposed leader has no newer `ledger`.
+    fn run_coordinator(
+        &mut self,
+        ledger: Option<&Ledger>,
+        is_leader: bool,
+        machines: &[Machine],
+        network: &mut Network,
+    ) -> Vec<Output> {
+        let now = network.now;
+        let is_pod_running = |uid: &str| machines.iter().any(|it| *it.name == *uid && it.is_pod_running());
+        self.inputs.drain(..).for_each(|input| self.coordinator.handle_input(input, is_pod_running, now));
+        if let Some(ledger) = ledger.filter(|_| self.coordinator.needs_ledger()) {
+            self.coordinator.read_ledger(ledger);
+        }
+
+        self.last_turn = now;
+        let mut others = Vec::new();
+        for output in
+            self.coordinator.finish_turn(Turn { now, is_leader, wall_clock: network.wall_clock(), lag: Duration::ZERO })
+        {
+            if let Output::Stream(id, output) = output {
+                self.renewer.handle_output(id, &output);
+                network.send_response(id, output);
+            } else {
+                others.push(output);
+            }
+        }
+        others
+    }
+}
+
 pub struct Controller {
     pub options: GatewayOptions,
     pub small_cluster: usize,
@@ -53,10 +119,13 @@ pub struct Controller {
     index: u64,
     term: u64,
     leader: Option<Leader>,
+    deposed: Option<Deposed>,
+    /// The cluster version of a new install.
+    version: u32,
 }
 
 impl Controller {
-    pub fn new(network: &Network) -> Controller {
+    pub fn new(version: u32, network: &Network) -> Controller {
         let options = GatewayOptions {
             liveness: Liveness::Session,
             lease: Duration::from_secs(3),
@@ -75,6 +144,8 @@ impl Controller {
             index,
             term: 1,
             leader,
+            deposed: None,
+            version,
         };
         controller.restore(None, network);
         controller
@@ -133,7 +204,23 @@ impl Controller {
         }
         self.faults.retain(|fault, _| *fault >= ControllerFault::DisksFull);
         self.faults.insert(ControllerFault::NoLeader, next_election);
-        (self.term, self.failover_blocker) = (self.term + 1, None);
+        self.failover_blocker = None;
+        self.term += 1;
+        network.term = self.term;
+    }
+
+    /// Cuts the leader off from the quorum. With a slow clock, its own lease outlasts the next election by up to an
+    /// election timeout.
+    pub fn isolate_leader(&mut self, network: &mut Network) {
+        let Some(leader) = self.leader.take_if(|_| self.faults.is_empty()) else { return };
+        let next_election = network.draw_time(400) + self.options.election;
+        let leads_until = next_election + (network.draw_time(950) - network.now);
+
+        self.deposed = Some(Deposed { leader, term: self.term, leads_until });
+        self.faults.insert(ControllerFault::NoLeader, next_election);
+        self.failover_blocker = None;
+        self.term += 1;
+        network.term = self.term;
     }
 
     /// The rows that `holdfast snapshot restore` makes of a backup of this moment.
@@ -144,16 +231,18 @@ impl Controller {
     /// Without a backup, this is a new install.
     pub fn restore(&mut self, backup: Option<Vec<(Key, Row)>>, network: &Network) {
         self.cluster_id += 1;
+        self.deposed = None;
         self.ledger = Ledger::from_rows(backup.unwrap_or_default()).expect("a ledger has written them");
         if self.ledger.tables().adoption().is_none() {
             let begin = Action::Adopt(Adopt::Begin { mode: Mode::Standalone });
-            assert!(self.commit(vec![Action::RaiseRules(RaiseRules { to: NEWEST }), begin], network));
+            assert!(self.commit(vec![Action::RaiseRules(RaiseRules { to: self.version }), begin], network));
         }
     }
 
     /// Ends faults, runs the bridge, and elects a leader.
     pub fn advance_time(&mut self, api: &mut Api, network: &mut Network) {
         self.faults.retain(|_, until| network.now < *until);
+        self.deposed.take_if(|it| network.now > it.leads_until + Duration::from_secs(10));
         let has_api = self.is_leading() && !self.has_fault(ControllerFault::ApiDown);
         let may_sync = has_api && self.can_write() && !self.has_fault(ControllerFault::ImportDelayed);
         let has_synced = may_sync && std::mem::take(&mut api.has_changed);
@@ -188,61 +277,37 @@ impl Controller {
 
     /// Handles what has arrived. The coordinator takes a turn if there is an input, or in any case on a tick.
     pub fn run_leader(&mut self, is_tick: bool, api: &mut Api, machines: &[Machine], network: &mut Network) {
+        if let Some(Deposed { leader, term, leads_until }) = &mut self.deposed {
+            let is_leader = network.now < *leads_until;
+            leader.run_renewer(*term, is_leader, machines, network);
+            leader.run_coordinator(None, is_leader, machines, network);
+        }
         if self.has_fault(ControllerFault::Paused) {
             return;
         }
-        self.run_renewer(machines, network);
+
+        let is_leader = self.is_leading();
+        let now = network.now;
+        if let Some(leader) = &mut self.leader {
+            leader.run_renewer(self.term, is_leader, machines, network);
+        }
         self.end_proposals(network);
-        let (is_stalled, is_leader, now) = (self.has_fault(ControllerFault::Stalled), self.is_leading(), network.now);
+
+        let is_stalled = self.has_fault(ControllerFault::Stalled);
         let Some(leader) = self.leader.as_mut().filter(|it| !is_stalled && (is_tick || !it.inputs.is_empty())) else {
             return;
         };
-        let is_pod_running = |uid: &str| machines.iter().any(|it| *it.name == *uid && it.is_pod_running());
-        leader.inputs.drain(..).for_each(|input| leader.coordinator.handle_input(input, is_pod_running, now));
-        if leader.coordinator.needs_ledger() {
-            leader.coordinator.read_ledger(&self.ledger);
-        }
-        leader.last_turn = now;
-        let turn = Turn { now, is_leader, wall_clock: network.wall_clock(), lag: Duration::ZERO };
-        for output in leader.coordinator.finish_turn(turn) {
+        for output in leader.run_coordinator(Some(&self.ledger), is_leader, machines, network) {
             match output {
-                Output::Stream(id, output) => {
-                    leader.renewer.handle_output(id, &output);
-                    network.send_response(id, output);
-                }
                 Output::Propose(rows, action) => {
                     let is_refused = self.faults.contains_key(&ControllerFault::DisksFull);
                     let due = if is_refused { now + Duration::from_millis(500) } else { network.draw_arrival() };
                     leader.proposals.push_back((due, (rows, *action)));
                 }
                 Output::Status(status) => api.status = status,
-                Output::Notice(_) => {}
+                Output::Stream(..) | Output::Notice(_) => {}
                 Output::FailoverBlocker(why) => self.failover_blocker = why,
             }
-        }
-    }
-
-    fn run_renewer(&mut self, machines: &[Machine], network: &mut Network) -> Option<()> {
-        let (is_leader, now, leader) = (self.is_leading(), network.now, self.leader.as_mut()?);
-        loop {
-            let (stream, node, request) = network.streams.iter_mut().find_map(|(id, it)| {
-                let machine = &machines[it.machine];
-                let is_cut = it.term != self.term || machine.has_fault(NodeFault::CutToLeader);
-                if is_cut { None } else { pop_due(&mut it.requests, now).map(|it| (*id, machine.name.clone(), it)) }
-            })?;
-            leader.inputs.push_back(match request {
-                Request::Hello(hello) => Input::Opened { stream, hello },
-                Request::Close => Input::Closed { node, stream },
-                Request::Heartbeat(report) => {
-                    let renewal = leader.renewer.begin_renewal(stream, &report, now);
-                    if let Some(grant) =
-                        renewal.and_then(|it| leader.renewer.finish_renewal(it, is_leader, leader.last_turn, now))
-                    {
-                        network.send_response(stream, StreamOutput::Order(Box::new(grant)));
-                    }
-                    Input::Heartbeat { node, stream, report, is_renewed: renewal.is_some() }
-                }
-            });
         }
     }
 

@@ -6,7 +6,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use holdfast_statemachine::command::{Drain, Undrain};
+use holdfast_statemachine::command::{Drain, RaiseRules, Undrain};
+use holdfast_statemachine::rules::NEWEST;
 use holdfast_statemachine::{Action, Key, Row};
 use rand::RngExt;
 
@@ -39,6 +40,11 @@ enum Event {
     Reboot(usize),
     DeleteNode(usize),
     OutOfService(usize),
+    /// The Nodes that stay with the leader, one bit each.
+    Partition(u8, u64),
+    EndRollbackWindow,
+    /// A pin, and within its next moments a slow holder, a broken stream or a new leader.
+    TroubledMove(u8, usize, u64),
 }
 
 /// What a round has done so far, and thus which leases may expire.
@@ -46,6 +52,7 @@ enum Event {
 struct Damage {
     failed_nodes: BTreeSet<usize>,
     restarted_nodes: BTreeSet<usize>,
+    stalled_nodes: BTreeSet<usize>,
     has_lost_leader: bool,
     has_stalled: bool,
     has_changed_lease: bool,
@@ -71,12 +78,27 @@ pub fn run_history(seed: u64) -> u64 {
 
 impl History {
     fn start(seed: u64) -> History {
-        let mut world = World::new(seed, [3, 4, 5, 7][(seed % 4) as usize]);
+        // Cilium policies need version 3.
+        let version = if seed % 5 > 1 {
+            NEWEST
+        } else if seed.is_multiple_of(3) {
+            3
+        } else {
+            2
+        };
+        let mut world = World::at_version(seed, [3, 4, 5, 7][(seed % 4) as usize], version);
         let random = &mut world.network.random;
         // In a large cluster, the Nodes that are neither hosts nor witnesses are idle.
         world.controller.small_cluster = if random.random() { 0 } else { 64 };
-        let oldest_release = if random.random_ratio(1, 5) { Release::First } else { Release::Second };
+        let oldest_release = [Release::First, Release::Second, Release::Second, Release::Third, Release::Third]
+            [random.random_range(0..5)];
+        for machine in &mut world.machines {
+            // This is just within the leader's margin.
+            machine.timer_lag = Duration::from_millis(if random.random() { 480 } else { 0 });
+            machine.hand_over_max = random.random_ratio(1, 4).then_some(3);
+        }
         world.machines[0].release = oldest_release;
+        world.checker.ignores_ports = oldest_release == Release::First;
         // Every third history has a Cilium policy, and half of those have agents without a tunnel or witnesses.
         world.api.cilium_gateway = seed.is_multiple_of(3).then(|| serde_json::json!({}));
         world.machines.iter_mut().for_each(|it| it.is_cilium_mode = seed.is_multiple_of(6));
@@ -100,7 +122,7 @@ impl History {
             _ => {}
         }
         // Each round has its own few kinds of events, so that rare combinations and long runs of one kind both occur.
-        let kinds: Vec<u64> = (0..=self.draw(5)).map(|_| self.draw(22)).collect();
+        let kinds: Vec<u64> = (0..=self.draw(5)).map(|_| self.draw(30)).collect();
         for _ in 0..2 + self.draw(8) {
             let kind = kinds[self.world.network.random.random_range(0..kinds.len())];
             let event = self.draw_event(kind);
@@ -113,15 +135,15 @@ impl History {
     }
 
     fn draw_event(&mut self, kind: u64) -> Event {
-        use NodeFault::{CommitsBlocked, CutFromLeader, CutFromPeers, CutToLeader, CutToPeers, Paused};
+        use NodeFault::{CommitsBlocked, CutFromLeader, CutFromPeers, CutToLeader, CutToPeers, Paused, SlowToPeers};
         let random = &mut self.world.network.random;
         let (node, ip) = (random.random_range(0..self.world.machines.len()), random.random_range(0..IPS));
         let millis = random.random_range(0..12_000);
-        let fault =
-            [CommitsBlocked, CutFromLeader, CutFromPeers, CutToLeader, CutToPeers, Paused][random.random_range(0..6)];
+        let fault = [CommitsBlocked, CutFromLeader, CutFromPeers, CutToLeader, CutToPeers, Paused, SlowToPeers]
+            [random.random_range(0..7)];
         match kind {
             0 => Event::Drain(node),
-            1 => Event::Pin(ip, node),
+            1 | 27 => Event::Pin(ip, node),
             2 => Event::Cordon(node),
             3 => Event::ReplaceEgress(ip),
             4 | 5 => Event::Upgrade(node, if random.random() { self.oldest_release } else { Release::Current }),
@@ -138,7 +160,13 @@ impl History {
             18 => Event::PowerCut(node, millis),
             19 => Event::Reboot(node),
             20 => Event::DeleteNode(node),
-            _ => Event::OutOfService(node),
+            21 => Event::OutOfService(node),
+            22 | 23 => Event::Partition(random.random(), millis),
+            24 => Event::EndRollbackWindow,
+            25 => Event::Node(node, NodeFault::ConntrackFull, millis),
+            26 => Event::Node(node, NodeFault::StalledDataPlane, millis),
+
+            _ => Event::TroubledMove(ip, node, millis),
         }
     }
 
@@ -185,13 +213,49 @@ impl History {
                 world.cut_power(node, FOREVER);
                 world.api.edit_node(node).is_out_of_service = true;
             }
+            Event::Partition(nodes, millis) => {
+                world.controller.isolate_leader(&mut world.network);
+                for node in (0..world.machines.len()).filter(|node| nodes >> node & 1 == 1) {
+                    world.add_fault(node, NodeFault::InMinority, millis);
+                }
+            }
+            Event::EndRollbackWindow => _ = world.operate(Action::RaiseRules(RaiseRules { to: NEWEST })),
+            Event::TroubledMove(ip, node, millis) => self.trouble_move(ip, node, millis),
         }
+    }
+
+    fn trouble_move(&mut self, ip: u8, next: usize, millis: u64) {
+        let Some(holder) = self.world.find_host(ip) else { return };
+        self.world.pin_ip(ip, next);
+        let trouble = match self.draw(4) {
+            0 => Event::Node(holder, NodeFault::StalledDataPlane, millis),
+            1 => Event::Node(holder, NodeFault::CutToLeader, 2_000),
+            2 => Event::Node(next, NodeFault::CutFromLeader, 2_000),
+            _ => Event::LeaderChange(millis / 8),
+        };
+
+        let pause = self.draw(150);
+        self.world.run_for(pause);
+        self.world.log_event(&trouble);
+        self.record_damage(trouble);
+        self.apply_event(trouble);
     }
 
     fn record_damage(&mut self, event: Event) {
         let damage = &mut self.damage;
         match event {
-            Event::Drain(_) | Event::Pin(..) | Event::Cordon(_) | Event::ReplaceEgress(_) => {}
+            Event::Drain(_)
+            | Event::Pin(..)
+            | Event::Cordon(_)
+            | Event::ReplaceEgress(_)
+            | Event::EndRollbackWindow
+            | Event::TroubledMove(..)
+            | Event::Node(_, NodeFault::ConntrackFull, _) => {}
+            Event::Node(node, NodeFault::StalledDataPlane, _) => _ = damage.stalled_nodes.insert(node),
+            Event::Partition(nodes, _) => {
+                damage.has_lost_leader = true;
+                damage.failed_nodes.extend((0..self.world.machines.len()).filter(|node| nodes >> node & 1 == 1));
+            }
             Event::Upgrade(node, _) => _ = damage.restarted_nodes.insert(node),
             Event::Controller(fault, _) => {
                 damage.has_stalled |= fault == ControllerFault::Stalled;
@@ -211,7 +275,8 @@ impl History {
 
     /// A Node without a fault of its own keeps its lease while it has either the leader or the witnesses.
     fn update_healthy_nodes(&mut self) {
-        let Damage { failed_nodes, restarted_nodes, has_lost_leader, has_stalled, has_changed_lease } = &self.damage;
+        let Damage { failed_nodes, restarted_nodes, stalled_nodes, has_lost_leader, has_stalled, has_changed_lease } =
+            &self.damage;
         let has_first_release = self.oldest_release == Release::First;
         let has_leader = !(*has_lost_leader || (*has_changed_lease && *has_stalled));
         let has_witnesses = !self.world.machines[0].is_cilium_mode
@@ -221,11 +286,16 @@ impl History {
             && !has_changed_lease;
         // A new agent needs the coordinator for its first lease.
         let may_restart = !(*has_stalled || has_first_release);
+        // An agent of an earlier release cannot say that its fence has closed.
+        let bears_stall = |node: &usize| {
+            self.world.machines[*node].running_release() == Some(Release::Current) && !restarted_nodes.contains(node)
+        };
         let is_healthy = |node: &usize| {
             (has_leader || has_witnesses)
                 && !failed_nodes.contains(node)
                 && !self.world.machines[*node].is_deselected
                 && (may_restart || !restarted_nodes.contains(node))
+                && (bears_stall(node) || !stalled_nodes.contains(node))
         };
         self.world.checker.healthy = (0..self.world.machines.len()).filter(is_healthy).collect();
     }

@@ -13,7 +13,7 @@ use holdfast_statemachine::Name;
 use holdfast_statemachine::attachment::PutAgent;
 use rand::RngExt;
 
-use crate::network::{Network, Request, pop_due};
+use crate::network::{Datagram, Network, Request, pop_due};
 
 pub const RESTART_LEASE: Duration = Duration::from_secs(10);
 
@@ -28,6 +28,12 @@ pub enum NodeFault {
     CutFromLeader,
     CutToPeers,
     CutFromPeers,
+    /// Its messages to other agents take up to two leases.
+    SlowToPeers,
+    /// It reaches only a deposed leader, and the other Nodes with this fault.
+    InMinority,
+    StalledDataPlane,
+    ConntrackFull,
 }
 
 /// An older agent is this build's engine, with only the fields that its release knew.
@@ -35,6 +41,7 @@ pub enum NodeFault {
 pub enum Release {
     First,
     Second,
+    Third,
     #[default]
     Current,
 }
@@ -56,6 +63,10 @@ pub struct Machine {
     pub faults: BTreeMap<NodeFault, Instant>,
     /// Falsifies its heartbeats.
     pub tamper: Option<fn(&mut v1::NodeReport)>,
+    /// How much too long its kernel's timers run.
+    pub timer_lag: Duration,
+    /// Replaces the limit of a hand-over that the leader names.
+    pub hand_over_max: Option<u32>,
     pub inbox: Vec<v1::PeerMessage>,
     stream: Option<u64>,
     next_connect: Option<Instant>,
@@ -73,6 +84,10 @@ impl Machine {
 
     pub fn has_agent(&self) -> bool {
         self.process.is_some()
+    }
+
+    pub fn running_release(&self) -> Option<Release> {
+        self.process.as_ref().map(|(_, release)| *release)
     }
 
     pub fn is_pod_running(&self) -> bool {
@@ -109,10 +124,15 @@ impl Machine {
     pub fn advance_time(&mut self, term: Option<u64>, network: &mut Network) {
         let now = network.now;
         self.boot.kernel.set_time(now);
+        self.boot.kernel.set_timer_lag(self.timer_lag);
         self.faults.retain(|_, until| now < *until);
+        self.boot.conntrack.set_full(self.has_fault(NodeFault::ConntrackFull));
         if !self.has_agent() && !self.is_deselected && !self.has_fault(NodeFault::Down) {
             self.start_agent(network);
         }
+        let is_stalled = self.has_fault(NodeFault::StalledDataPlane);
+        self.process.iter_mut().for_each(|(process, _)| process.set_plane_stalled(is_stalled));
+
         let Some((process, _)) = self.process.as_ref().filter(|_| !self.has_fault(NodeFault::Paused)) else { return };
         if process.is_timer_due(now) {
             self.stimulate(Stimulus::Timer, network);
@@ -145,7 +165,7 @@ impl Machine {
     fn connect(&mut self, term: u64, network: &mut Network) {
         let is_open =
             network.streams.values().any(|it| (it.machine, it.term) == (self.number, term) && it.is_open_at_agent);
-        if !is_open && !self.has_fault(NodeFault::CutToLeader) && !self.has_fault(NodeFault::CutFromLeader) {
+        if !is_open && self.reaches_leader(term, network) && !self.has_fault(NodeFault::CutFromLeader) {
             let agent =
                 PutAgent { node: self.name.clone(), machine: self.name.clone(), boot: self.boots.to_string().into() };
             network.open_stream(
@@ -154,6 +174,11 @@ impl Machine {
                 Hello { agent, pod_uid: Some(self.name.to_string()), node_uid: None, is_fresh: true },
             );
         }
+    }
+
+    /// Whether its requests arrive at the leader of a term.
+    pub fn reaches_leader(&self, term: u64, network: &Network) -> bool {
+        !self.has_fault(NodeFault::CutToLeader) && (term != network.term || !self.has_fault(NodeFault::InMinority))
     }
 
     fn open_streams(&self, network: &Network) -> Vec<u64> {
@@ -177,9 +202,15 @@ impl Machine {
 
     fn receive_response(&mut self, network: &mut Network) -> Option<Stimulus> {
         while !self.has_fault(NodeFault::CutFromLeader) {
-            let mut own = network.streams.iter_mut().filter(|(_, it)| it.machine == self.number && it.is_open_at_agent);
+            let unreachable = self.has_fault(NodeFault::InMinority).then_some(network.term);
+            let own = network.streams.iter_mut().filter(|(_, it)| it.machine == self.number && it.is_open_at_agent);
+            let mut own = own.filter(|(_, it)| Some(it.term) != unreachable);
             match own.find_map(|(id, it)| Some((*id, pop_due(&mut it.responses, network.now)?)))? {
-                (id, StreamOutput::Welcome(welcome)) => {
+                (id, StreamOutput::Welcome(mut welcome)) => {
+                    welcome.hand_over_max = self
+                        .hand_over_max
+                        .filter(|_| self.running_release() == Some(Release::Current))
+                        .unwrap_or(welcome.hand_over_max);
                     self.stream.replace(id).into_iter().for_each(|it| network.send_request(it, Request::Close));
                     return Some(Stimulus::Welcome(welcome));
                 }
@@ -198,8 +229,15 @@ impl Machine {
         None
     }
 
-    fn stimulate(&mut self, stimulus: Stimulus, network: &mut Network) {
+    fn stimulate(&mut self, mut stimulus: Stimulus, network: &mut Network) {
         let Some(&mut (ref mut process, release)) = self.process.as_mut() else { return };
+        if let Stimulus::Order(order) = &mut stimulus
+            && release < Release::Current
+        {
+            order.hand_overs.iter_mut().for_each(|it| it.shared_block = None);
+            order.assignments.iter_mut().for_each(|it| it.awaited_hand_overs.clear());
+        }
+
         for effect in process.handle_stimulus(stimulus, &mut self.boot, network.now) {
             match effect {
                 Effect::Heartbeat(mut report) => {
@@ -209,7 +247,16 @@ impl Machine {
                 }
                 Effect::CloseStream => network.send_request(self.stream.take().expect("it has one"), Request::Close),
                 Effect::Peer(..) if release == Release::First || self.has_fault(NodeFault::CutToPeers) => {}
-                Effect::Peer(node, message) => network.datagrams.push((node, message)),
+                Effect::Peer(to, message) => {
+                    let arrival =
+                        if self.has_fault(NodeFault::SlowToPeers) { network.draw_time(6_000) } else { network.now };
+                    network.datagrams.push(Datagram {
+                        to,
+                        message,
+                        arrival,
+                        is_from_minority: self.has_fault(NodeFault::InMinority),
+                    });
+                }
                 Effect::Exit if self.is_pod_running() => return self.cut_power(network),
                 Effect::Exit => return self.kill_agent(network),
             }
@@ -218,6 +265,10 @@ impl Machine {
 }
 
 fn remove_newer_fields(report: &mut v1::NodeReport, release: Release) {
+    if release <= Release::Third {
+        report.carried.iter_mut().for_each(|it| it.is_released = false);
+        report.hand_overs.iter_mut().for_each(|it| (it.epoch, it.shared_block) = (0, None));
+    }
     if release <= Release::Second {
         report.route_digests = None;
         report.carried.iter_mut().for_each(|it| it.is_leased = false);

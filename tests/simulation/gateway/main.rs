@@ -1,5 +1,5 @@
 //! The Egress gateway in virtual time: the real engines of the leader and of the agents, the real ledger, and a model
-//! of the kernel's fence. Raft, the network, the data plane and the Kubernetes bridge are models.
+//! of the kernel's fence and conntrack. Raft, the network, the data plane and the Kubernetes bridge are models.
 //!
 //! | file | has |
 //! |---|---|
@@ -7,10 +7,11 @@
 //! | `machine` | a Node, its agent and its faults |
 //! | `api` | the Kubernetes objects |
 //! | `controller` | the ledger, its leader and their faults |
-//! | `checker` | what must hold at every step |
+//! | `checker`, `ports` | what must hold at every step |
 //! | `world` | runs them together |
 //! | `history` | a random history of operations and faults |
 //! | `scenarios` | scripted cases: timing, remedies, and agents that lie |
+//! | `moves` | scripted planned moves |
 //!
 //! `HOLDFAST_SEED` is the first seed, and `HOLDFAST_HISTORIES` their number. `HOLDFAST_TRACE=1` prints every message.
 
@@ -19,7 +20,9 @@ mod checker;
 mod controller;
 mod history;
 mod machine;
+mod moves;
 mod network;
+mod ports;
 mod scenarios;
 mod world;
 

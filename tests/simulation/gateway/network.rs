@@ -26,13 +26,34 @@ pub struct Stream {
     pub responses: VecDeque<(Instant, StreamOutput)>,
 }
 
+impl Stream {
+    /// Loses what is on its way, and ends the stream at both ends.
+    pub fn break_off(&mut self) {
+        let first = self.requests.iter().map(|(at, _)| *at).chain(self.responses.iter().map(|(at, _)| *at)).min();
+        if let Some(at) = first {
+            self.requests.clear();
+            self.responses = [(at, StreamOutput::Close)].into();
+        }
+    }
+}
+
+/// A message between agents. Unlike those of a stream, it may overtake another.
+pub struct Datagram {
+    pub to: String,
+    pub message: v1::PeerMessage,
+    pub arrival: Instant,
+    pub is_from_minority: bool,
+}
+
 /// It also has the time and the random numbers.
 pub struct Network {
     pub start: Instant,
     pub now: Instant,
     pub random: StdRng,
     pub streams: BTreeMap<u64, Stream>,
-    pub datagrams: Vec<(String, v1::PeerMessage)>,
+    pub datagrams: Vec<Datagram>,
+    /// The term of the leader that the quorum follows, or will elect.
+    pub term: u64,
     pub heartbeats: usize,
     pub routes_sent: usize,
     digest: DefaultHasher,
@@ -48,6 +69,7 @@ impl Network {
             random: StdRng::seed_from_u64(seed),
             streams: BTreeMap::new(),
             datagrams: Vec::new(),
+            term: 1,
             heartbeats: 0,
             routes_sent: 0,
             digest: DefaultHasher::new(),

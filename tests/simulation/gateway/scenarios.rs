@@ -16,7 +16,7 @@ const FOREVER: u64 = 1_000_000;
 const FAILOVER: u64 = 4_500;
 
 /// A cluster at rest, whose last Node hosts all IPs. With more than four Nodes, some are idle.
-fn start(nodes: usize, release: Release) -> World {
+pub fn start(nodes: usize, release: Release) -> World {
     let mut world = World::new(1, nodes);
     world.controller.small_cluster = 4;
     world.machines.iter_mut().for_each(|it| it.release = release);
@@ -50,7 +50,7 @@ impl World {
         self.controller.faults.insert(fault, self.network.now + Duration::from_millis(millis));
     }
 
-    fn change_leader(&mut self) {
+    pub fn change_leader(&mut self) {
         self.controller.depose_leader(self.network.now, &mut self.network);
     }
 
@@ -158,6 +158,50 @@ fn silent_witnesses_are_reported_and_a_label_replaces_them() {
     world.api.edit_node(0).is_no_witness = true;
     world.run_for(15_000);
     assert_eq!((&world.controller.failover_blocker, world.count_witnesses()), (&None, vec![0]));
+}
+
+#[test]
+fn a_holder_with_slow_timers_stops_before_the_next_begins() {
+    for offset in (0..500).step_by(50) {
+        let mut world = start(3, Release::First);
+        world.machines[2].timer_lag = Duration::from_millis(480);
+        world.run_for(offset);
+
+        world.add_fault(2, NodeFault::CutToLeader, FOREVER);
+        world.expect_within(FAILOVER, "a failover", |it| it.find_host(0).is_some_and(|host| host != 2));
+    }
+}
+
+#[test]
+fn a_deposed_leader_renews_no_lease_that_its_successor_does_not_wait_for() {
+    for offset in (0..1_000).step_by(100) {
+        let mut world = start(3, Release::First);
+        world.machines[2].timer_lag = Duration::from_millis(480);
+        world.run_for(offset);
+
+        world.controller.isolate_leader(&mut world.network);
+        world.add_fault(2, NodeFault::InMinority, FOREVER);
+        world.expect_within(FAILOVER + 3_000, "a failover", |it| it.find_host(0).is_some_and(|host| host != 2));
+    }
+}
+
+#[test]
+fn the_witnesses_of_a_partition_give_an_ip_to_one_side() {
+    for minority in [2..5, 3..5] {
+        let mut world = World::new(1, 5);
+        world.run_for(3_000);
+        assert!(world.pin_ip(0, 4));
+        world.run_for(10_000);
+        assert_eq!(world.count_witnesses(), [5]);
+
+        world.controller.isolate_leader(&mut world.network);
+        minority.clone().for_each(|node| world.add_fault(node, NodeFault::InMinority, FOREVER));
+        world.run_for(30_000);
+
+        // Three witnesses go on renewing the lease, and two cannot.
+        assert_eq!(world.machines[4].passing_ips().contains(&egress_ip(0)), minority.len() == 3);
+        assert!(world.machines.iter().any(|it| it.passing_ips().contains(&egress_ip(0))));
+    }
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use holdfast_statemachine::command::Pin;
+use holdfast_statemachine::rules::NEWEST;
 use holdfast_statemachine::{Action, Name};
 
 use crate::api::{Api, IPS, egress_ip};
@@ -26,9 +27,14 @@ pub struct World {
 
 impl World {
     pub fn new(seed: u64, nodes: usize) -> World {
+        World::at_version(seed, nodes, NEWEST)
+    }
+
+    /// A cluster whose ledger is at an earlier cluster version, as in the rollback window.
+    pub fn at_version(seed: u64, nodes: usize, version: u32) -> World {
         let network = Network::new(seed);
         World {
-            controller: Controller::new(&network),
+            controller: Controller::new(version, &network),
             network,
             api: Api::new(nodes),
             machines: (0..nodes).map(Machine::new).collect(),
@@ -70,8 +76,13 @@ impl World {
     /// Advances the time by up to 120 ms, and delivers all that has arrived by then.
     fn step(&mut self) {
         self.network.now = self.network.draw_time(100) + Duration::from_millis(20);
+        let previous_term = self.controller.serving_term();
         self.controller.advance_time(&mut self.api, &mut self.network);
         let term = self.controller.serving_term();
+        if term != previous_term {
+            self.checker.forget_unrouted_ips(&self.machines);
+        }
+
         self.update_policy();
         self.machines.iter_mut().for_each(|it| it.advance_time(term, &mut self.network));
         for round in 0..1_000 {
@@ -79,15 +90,23 @@ impl World {
                 self.fail(&violation);
             }
             self.controller.run_leader(round == 0, &mut self.api, &self.machines, &mut self.network);
-            for (node, message) in std::mem::take(&mut self.network.datagrams) {
-                let machine = self.machines.iter_mut().find(|it| *it.name == node).expect("it is a Node");
-                machine.inbox.extend((!machine.has_fault(NodeFault::CutFromPeers)).then_some(message));
-            }
+            self.deliver_datagrams();
             if self.machines.iter_mut().filter_map(|it| it.handle_next(&mut self.network)).count() == 0 {
                 return;
             }
         }
         self.fail("messages cause each other without end");
+    }
+
+    fn deliver_datagrams(&mut self) {
+        for it in self.network.datagrams.extract_if(.., |it| it.arrival <= self.network.now) {
+            let machine = self.machines.iter_mut().find(|machine| *machine.name == it.to).expect("it is a Node");
+            if !machine.has_fault(NodeFault::CutFromPeers)
+                && machine.has_fault(NodeFault::InMinority) == it.is_from_minority
+            {
+                machine.inbox.push(it.message);
+            }
+        }
     }
 
     /// A Cilium policy may name a Node only after that Node has had the IP.

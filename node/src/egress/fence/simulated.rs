@@ -26,12 +26,19 @@ struct Table {
     /// When each slot's timer expires.
     armed: BTreeMap<u32, Instant>,
     granted: Option<u32>,
+    /// How much later than intended a timer expires.
+    lag: Duration,
 }
 
 impl Kernel {
     /// Stops the real clock, and sets this time.
     pub fn set_time(&self, now: Instant) {
         self.0.lock().time = Some(now);
+    }
+
+    /// Makes the timers slow, as by a drifting clock. The agent cannot see that, because it reads the same clock.
+    pub fn set_timer_lag(&self, lag: Duration) {
+        self.0.lock().lag = lag;
     }
 
     /// The IPs that pass while a lease is valid.
@@ -42,7 +49,7 @@ impl Kernel {
     /// The rest of the valid lease.
     pub fn lease_left(&self) -> Option<Duration> {
         let (now, table) = (self.now(), self.0.lock());
-        table.armed.get(&table.granted?)?.checked_duration_since(now)
+        (*table.armed.get(&table.granted?)? + table.lag).checked_duration_since(now)
     }
 
     pub(in crate::egress) fn open_fence(&self) -> io::Result<Fence> {

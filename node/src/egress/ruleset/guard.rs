@@ -17,6 +17,10 @@ use crate::netlink::nft::Field::{self, Destination, OriginalSource, Source};
 use crate::netlink::nft::{Hook, Rule, SetKind, Table, TableId, Value};
 use crate::netlink::{tunnel, vlan};
 
+/// The set of the connections from the tunnel to the Node itself. After this long without a packet, a reply takes the
+/// CNI's route, until the Pod sends again.
+const TO_NODE: &str = "connections-to-node";
+const TO_NODE_TIMEOUT: Duration = Duration::from_mins(5);
 const RESETTING: &str = "resetting";
 /// The set of the egress IPs whose replies have come to this Node by mistake, and the chain that drops those.
 pub const MISDIRECTED: &str = "misdirected";
@@ -85,8 +89,8 @@ impl Plan<'_> {
         // Its packets stay tracked, although that is slower, because host firewalls allow ports in the state NEW.
         table.add_set("nodes", self.orders.nodes.values().flatten().copied());
         let foreign = for_both_families(|rule| self.match_vxlan(rule).not_in_set(Source, "nodes").goto("stray"));
-        // Nothing opens a connection to the Node through the tunnel. Here that takes no route lookup.
-        let to_node = Rule::any().iifname(tunnel::NAME).equals(Field::Direction, ORIGINAL).goto("stray");
+        let to_node = Rule::any().iifname(tunnel::NAME).equals(Field::Direction, ORIGINAL).jump("to-node");
+        self.add_vip_chains(table);
         let input = foreign.into_iter().chain([to_node]).chain(self.restore_mark_rules());
         table.add_chain("input", Some(Hook::Filter(LocalIn, -400)), input);
         let forward = [self.match_vxlan(Rule::any()).goto("stray")].into_iter().chain(self.restore_mark_rules());
@@ -119,5 +123,31 @@ impl Plan<'_> {
         // UDP, and so the tunnel, needs none of these.
         let rules = [Rule::any().l4proto(UDP).accept()].into_iter().chain(redirects).chain(tickles.concat());
         table.add_chain("raw-output", Some(Hook::Reroute(-300)), rules.chain(errors));
+    }
+
+    /// Lets the Pods of other Nodes reach this Node's other addresses, such as a VIP, which their own Nodes cannot tell from
+    /// an outside server. The replies return through the tunnel.
+    fn add_vip_chains(&self, table: &mut Table) {
+        let connection = Field::ConnectionId(0);
+        table.add_number_set(TO_NODE);
+        let record = Rule::any().add_to_set(connection, TO_NODE, Some(TO_NODE_TIMEOUT));
+
+        // Traffic to the Node's own IPs is exempt, so no Pod's Node sends it here.
+        let exempt = for_both_families(|rule| rule.in_set(Destination, "internal").goto("stray"));
+        table.add_chain("to-node", None, exempt.into_iter().chain([record.clone()]));
+
+        // Only an Egress Node needs this hook, which all of a Node's own packets pass.
+        if self.remote_pods().next().is_some() {
+            let replies = for_both_families(|rule| {
+                rule.in_set(Destination, "remote").equals(Field::Direction, REPLY).goto("to-guest")
+            });
+            table.add_chain("vip-replies", Some(Hook::Reroute(-150)), replies);
+            table.add_chain("to-guest", None, [Rule::any().in_set(connection, TO_NODE).goto("from-node")]);
+            table.add_chain(
+                "from-node",
+                None,
+                [record, Rule::any().set_mark(u32::MAX, self.options.icmp_error_mark()).goto("clamp")],
+            );
+        }
     }
 }

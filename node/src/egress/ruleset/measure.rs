@@ -14,7 +14,7 @@ use super::{CONFIRMED, RELATED, REPLY, for_both_families};
 use crate::bgp;
 use crate::egress::fence;
 use crate::egress::plan::{Path, Plan, Pod, Verdict};
-use crate::netlink::conntrack::TCP;
+use crate::netlink::conntrack::{TCP, UDP};
 use crate::netlink::nft::Field::{self, Destination, OriginalSource, ReplyDestination};
 use crate::netlink::nft::{Rule, SetKind, Table};
 use crate::netlink::tunnel;
@@ -23,12 +23,19 @@ use crate::netlink::tunnel;
 ///
 /// A reply counts as it arrives on the Egress Node of another Node's Pod, and as it leaves for a local Pod. So wherever
 /// it is dropped, the Pod's Node misses it.
-pub const COUNT: &str = "count";
+pub const COUNT_ATTEMPT: &str = "count-attempt";
 pub const COUNT_SENT: &str = "count-sent";
 pub const COUNT_GUEST_REPLY: &str = "count-guest-reply";
 pub const COUNT_LOCAL_REPLY: &str = "count-local-reply";
+/// The chain that finds a connection's path.
+const COUNT: &str = "count";
+/// The sets of the Pods and destinations of the latest new connections. A stall is found before they expire.
+pub const ATTEMPTS_TCP: &str = "attempts-tcp";
+pub const ATTEMPTS_UDP: &str = "attempts-udp";
+pub const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The set of the routers to which another program of this Node has just tried to open a BGP session.
 pub const BGP_ROUTERS: &str = "bgp-routers";
+pub const BGP_ROUTER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The traffic of one Node's Pods through one egress IP. This Node is the Pods' Node, the Egress Node, or both.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,7 +52,7 @@ impl PathId {
         Some(PathId { address, pod_node: pod.route.node.clone(), egress_node: path.egress_node.to_owned() })
     }
 
-    /// The chain with its four counters: retransmitted, entered, sent and answered.
+    /// The chain with its counters: retransmitted, entered, sent by TCP and otherwise, and answered by TCP and otherwise.
     pub fn chain_name(&self) -> String {
         let nodes = xxhash_rust::xxh3::xxh3_64(format!("{} {}", self.pod_node, self.egress_node).as_bytes());
         format!("path-{}-{nodes:016x}", self.address).replace(':', ".")
@@ -72,12 +79,19 @@ impl Plan<'_> {
         );
         let request = Rule::any().not_equals(Field::Direction, REPLY);
         let retransmitted = request.clone().has_any_of(Field::Status, CONFIRMED);
+        let tcp = |rule: Rule| rule.l4proto(TCP);
         let steps =
-            [retransmitted, request.clone().oif(0), request, Rule::any()].map(|it| it.counter().return_to_caller());
+            [retransmitted, request.clone().oif(0), tcp(request.clone()), request, tcp(Rule::any()), Rule::any()];
+        let steps = steps.map(|it| it.counter().return_to_caller());
         for path in self.measured_paths().keys() {
             table.add_chain(&path.chain_name(), None, steps.clone());
         }
         table.add_chain(COUNT, None, for_both_families(|rule| rule.vmap(OriginalSource, "paths")));
+        let attempts = [(TCP, ATTEMPTS_TCP), (UDP, ATTEMPTS_UDP)].map(|(protocol, set)| {
+            table.add_map(set, SetKind::DynamicFlows, []);
+            for_both_families(|rule| rule.l4proto(protocol).add_to_set(Field::Flow, set, Some(ATTEMPT_TIMEOUT)))
+        });
+        table.add_chain(COUNT_ATTEMPT, None, attempts.into_iter().flatten().chain([Rule::any().goto(COUNT)]));
         let exits = [Rule::any().oifname(tunnel::NAME)].into_iter().chain(fence::match_hooked_links(&self.uplinks));
         table.add_chain(COUNT_SENT, None, exits.map(|rule| rule.goto(COUNT)));
         // An ICMP error is no answer: a firewall on the way may have sent it.
@@ -100,6 +114,6 @@ pub fn track_bgp_connections(table: &mut Table) -> [Rule; 2] {
         let to_router = rule.l4proto(TCP).equals(Field::Transport(2, 2), bgp::PORT.to_be_bytes());
         let of_node = to_router.equals(Field::Meta(MetaKey::Iif), [0; 4]);
         let foreign = of_node.not_equals(Field::Meta(MetaKey::Priority), bgp::SOCKET_PRIORITY.to_ne_bytes());
-        foreign.add_to_set(Destination, BGP_ROUTERS, Some(Duration::from_secs(10)))
+        foreign.add_to_set(Destination, BGP_ROUTERS, Some(BGP_ROUTER_TIMEOUT))
     })
 }

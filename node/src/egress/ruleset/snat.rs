@@ -9,7 +9,7 @@ use netlink_packet_netfilter::nftables::InetHookNumber::PostRouting;
 use super::dispatch::{BYPASS_CHAIN, add_dispatch_map};
 use super::measure::{COUNT_LOCAL_REPLY, COUNT_SENT, track_bgp_connections};
 use super::ports::Translation;
-use super::{ASSURED, NEW, REPLY, VERIFIED, for_both_families};
+use super::{ASSURED, DNAT, NEW, REPLY, VERIFIED, for_both_families};
 use crate::egress::fence;
 use crate::egress::plan::{Path, Plan, Pod, PortBlocks, Verdict};
 use crate::netlink::ip::{Family, Networks};
@@ -86,6 +86,10 @@ impl Plan<'_> {
         table.add_chain("by-uplink", None, links.map(Rule::return_to_caller).chain([Rule::any().goto("stray")]));
         rules.push(is_reply(Rule::any()).has_any_of(Field::Status, ASSURED).accept());
         rules.push(is_reply(Rule::any()).goto(COUNT_LOCAL_REPLY));
+        // A host port on a VIP of this Node leads back into the cluster.
+        rules.extend(for_both_families(|rule| {
+            rule.iifname(tunnel::NAME).has_any_of(Field::Status, DNAT).in_set(Destination, "cluster").accept()
+        }));
         rules.extend(for_both_families(|rule| {
             rule.iifname(tunnel::NAME).in_set(OriginalSource, "remote").goto("leaving")
         }));

@@ -3,7 +3,7 @@
 use netlink_packet_netfilter::nftables::InetHookNumber::PreRouting;
 
 use super::dispatch::{BYPASS_CHAIN, add_dispatch_map};
-use super::measure::COUNT;
+use super::measure::COUNT_ATTEMPT;
 use super::{
     ASSURED, CONFIRMED, DNAT, NEW, REPLY, SELECTED, SNAT, SYN, TCP_FLAGS, UNTRACKED, exit_chain_name, for_both_families,
 };
@@ -82,6 +82,16 @@ impl Plan<'_> {
         table.add_chain("replies", None, [remote, local, former].concat());
 
         let mut rules = vec![Rule::any().equals(Field::Direction, REPLY).accept()];
+        // A connection to a VIP of this Node never leaves it, so it must not count as one that fails to.
+        rules.extend(for_both_families(|rule| {
+            let first = rule.has_none_of(Field::Status, CONFIRMED).in_set(Source, "remote");
+            first.has_bits(Field::DestinationType, u32::MAX, RTN_LOCAL).goto("clamp")
+        }));
+        // Nor does one to a host port there, so it must not take the route of the pool's gateway.
+        rules.extend(for_both_families(|rule| {
+            rule.has_any_of(Field::Status, DNAT).in_set(Source, "remote").in_set(Destination, "cluster").goto("clamp")
+        }));
+
         rules.extend(for_both_families(|rule| rule.vmap(Source, "guests")));
         table.add_chain("from-tunnel", None, rules.into_iter().chain([Rule::any().goto("stray")]));
 
@@ -94,7 +104,11 @@ impl Plan<'_> {
         let first = Rule::any().has_none_of(Field::Status, CONFIRMED);
         let retransmitted =
             match_syn(Rule::any()).has_any_of(Field::Status, CONFIRMED).not_equals(Field::Direction, REPLY);
-        table.add_chain("opening", None, [first.jump(COUNT), retransmitted.jump(COUNT), Rule::any().goto("clamp")]);
+        table.add_chain(
+            "opening",
+            None,
+            [first.jump(COUNT_ATTEMPT), retransmitted.jump(COUNT_ATTEMPT), Rule::any().goto("clamp")],
+        );
         self.add_exit_chains(table);
     }
 

@@ -13,9 +13,7 @@ const DIGESTS_MAX: usize = 16_000;
 
 impl Session {
     pub(super) fn send_heartbeat(&mut self) {
-        let Some(mut report) = self.build_report() else {
-            return self.plane_status.report.hand_overs.clear();
-        };
+        let Some(mut report) = self.build_report() else { return };
         self.failpoints.stop_if_set("arming");
         let armed = self.arm_leases();
         self.failpoints.stop_if_set("armed");
@@ -41,19 +39,23 @@ impl Session {
     }
 
     fn build_report(&mut self) -> Option<v1::NodeReport> {
-        let (stream, plane_status) = (self.stream.as_mut()?, &mut self.plane_status);
-        let hand_overs = std::mem::take(&mut plane_status.report.hand_overs);
+        let stream = self.stream.as_mut()?;
+        let plane_status = &self.plane_status;
+        let hand_overs = self.outbox.take_unsent();
         let mut report = v1::NodeReport { hand_overs, obeyed: stream.last_enforced, ..plane_status.report.clone() };
         let known: BTreeSet<_> =
             key_by_address(&report.carried, |it| &it.address).map(|(address, _)| address).collect();
         for (address, &epoch) in self.fence.allowed_ips().iter().filter(|(address, _)| !known.contains(*address)) {
             report.carried.push(v1::CarriedAddress { address: address.to_string(), epoch, ..Default::default() });
         }
-        if !stream.has_granted && self.fence.is_leased() {
-            for it in &mut report.carried {
-                it.is_leased = it.address.parse().is_ok_and(|address| self.fence.allowed_ips().contains_key(&address));
-            }
+
+        let has_earlier_lease = !stream.has_granted && self.fence.is_leased();
+        for it in &mut report.carried {
+            let is_allowed = it.address.parse().is_ok_and(|address| self.fence.allowed_ips().contains_key(&address));
+            it.is_leased = is_allowed && has_earlier_lease;
+            it.is_released = !is_allowed && self.fence.is_committed();
         }
+
         let last =
             self.stopping.zip(self.fence.lease_durations()).map(|((_, last), lengths)| last.min(lengths.restart));
         report.last_lease_ms = last.map(|last| u64::try_from(last.as_millis()).unwrap_or(u64::MAX));

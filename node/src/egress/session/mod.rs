@@ -7,10 +7,12 @@
 //! |---|---|
 //! | `heartbeat` | arms a lease, and reports to the leader |
 //! | `orders` | takes the leader's orders, and grants leases |
+//! | `outbox` | keeps the connections of released IPs |
 //! | `vouching` | renews the lease without a leader, and answers other agents |
 
 mod heartbeat;
 mod orders;
+mod outbox;
 mod vouching;
 
 use std::io;
@@ -22,6 +24,7 @@ use holdfast_api::v1::{self, PeerMessage};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
+use self::outbox::{Discarded, Outbox};
 use super::data_plane::Event;
 use super::failpoints::Failpoints;
 use super::fence::{CommittedFence, DesiredFence, Fence, LeaseDurations};
@@ -70,6 +73,7 @@ pub enum Output {
     Extended,
     /// The lease has expired while the Node hosts IPs.
     Lapsed,
+    Discarded(Discarded),
     Exit {
         has_shutdown_ack: bool,
     },
@@ -110,6 +114,7 @@ pub struct Session {
     idle_until: Option<Instant>,
     /// The data plane's part of the next report.
     plane_status: DataPlaneStatus,
+    outbox: Outbox,
     /// Orders for the data plane that wait for the fence.
     orders: Vec<Event>,
     /// The time of the stop request, and the duration of the restart lease.
@@ -153,6 +158,7 @@ impl Session {
             topology: Parts::default(),
             idle_until: None,
             plane_status: DataPlaneStatus::default(),
+            outbox: Outbox::default(),
             orders: Vec::new(),
             stopping: None,
             restart_lease: None,
@@ -170,7 +176,7 @@ impl Session {
             Input::Peer(message) => self.handle_peer_message(&message, now),
             Input::Committed(result) => self.handle_commit(result),
             Input::DataPlane(mut status) => {
-                status.report.hand_overs.append(&mut self.plane_status.report.hand_overs);
+                self.outbox.add(std::mem::take(&mut status.report.hand_overs), now);
                 (self.plane_status, self.is_heartbeat_due) = (*status, true);
             }
             Input::Stop(last_lease) => (self.stopping, self.is_heartbeat_due) = (Some((now, last_lease)), true),
@@ -181,6 +187,7 @@ impl Session {
         self.grant_lease();
         self.outputs.extend(self.fence.take_transaction().map(|it| Output::Commit(Some(it))));
         self.update_data_plane(now);
+        self.outputs.extend(self.outbox.take_discarded(now).into_iter().map(Output::Discarded));
         let has_shutdown_ack = self.has_shutdown_ack && self.fence.is_committed();
         if has_shutdown_ack || self.stopping.is_some_and(|(since, _)| now >= since + SHUTDOWN_ACK_TIMEOUT) {
             self.outputs.push(Output::Exit { has_shutdown_ack });
@@ -219,6 +226,7 @@ impl Session {
         self.fence
             .set_lease_durations(LeaseDurations { regular: lease, restart: restart.min(self.options.restart_lease) });
         self.outputs.push(Output::DataPlane(Event::LeaseLength(lease)));
+        self.outbox.begin_stream(&welcome);
         self.stream_count += 1;
         self.stream = Some(Stream {
             lease,

@@ -30,6 +30,7 @@ impl Session {
         if let Some(all) = &order.assignments {
             let carried: Epochs = key_by_address(&all.items, |it| &it.address).map(|(at, it)| (at, it.epoch)).collect();
             self.fence.set_allowed_ips(carried);
+            self.outbox.set_awaited(&all.awaited_hand_overs);
         }
         if let Some(Err(error)) = order.witnesses.take().map(|config| self.witness.configure(config)) {
             warn!(%error, "cannot save the new witnesses; the previous ones stay in effect");

@@ -4,6 +4,8 @@
 //! [`Process`]. Each uses the real code to talk to the controller and the witnesses: streams, heartbeats, leases and
 //! vouches. Only nftables, the tunnel and the data plane are simulated.
 
+#[doc(hidden)]
+mod conntrack;
 mod plane;
 #[doc(hidden)]
 mod process;
@@ -24,6 +26,7 @@ use holdfast_cni::Add;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, sleep_until};
 
+pub use self::conntrack::Conntrack;
 pub use self::plane::Observed;
 use self::plane::Plane;
 pub use self::process::{Boot, Effect, Process, Stimulus};
@@ -91,7 +94,7 @@ async fn run_gateway(controller: &Arc<Controller>, machine: Machine) -> io::Resu
     let ((to_writer, transactions), (results, from_writer)) = (std::sync::mpsc::channel(), mpsc::unbounded_channel());
     let (leaders, (_never_stops, stop)) = (open_streams(controller, &state), oneshot::channel());
     let (peers, permits) = (Peers::Simulated { send, received }, Permits::disconnected(&fence));
-    let mut plane = Plane::new(agent.node, &fence, observed);
+    let mut plane = Plane::new(agent.node, &fence, Conntrack::default(), observed);
     let session = Session::new(default_options(), fence, witness, failpoints.clone(), rand::random(), Instant::now());
     let runtime =
         Runtime { leaders, peers, to_writer, from_writer, to_plane, from_plane, stop, permits, state, failpoints };

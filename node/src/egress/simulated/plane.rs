@@ -9,6 +9,8 @@ use std::time::{Duration, Instant, SystemTime};
 
 use holdfast_api::v1;
 
+use super::conntrack::Conntrack;
+use crate::egress::continuity::Continuity;
 use crate::egress::data_plane::Event;
 use crate::egress::desired_state::DesiredState;
 use crate::egress::fence::Fence;
@@ -58,6 +60,19 @@ struct Claim {
     epoch: u64,
     /// `None` once the IP is hosted.
     probed_until: Option<Instant>,
+    continuity: Continuity,
+}
+
+impl Claim {
+    fn inherit(epoch: u64, shared_block: Option<u32>) -> Claim {
+        let mut claim = Claim::new(epoch, None);
+        claim.continuity.record_used_block(shared_block.unwrap_or(0));
+        claim
+    }
+
+    fn new(epoch: u64, probed_until: Option<Instant>) -> Claim {
+        Claim { epoch, probed_until, continuity: Continuity::default() }
+    }
 }
 
 pub struct Plane {
@@ -68,23 +83,28 @@ pub struct Plane {
     received: OrderId,
     claims: BTreeMap<IpAddr, Claim>,
     is_leased: bool,
+    conntrack: Conntrack,
+    /// The hand-overs for the next status.
+    hand_overs: Vec<v1::HandOver>,
     next: DataPlaneStatus,
     sent: DataPlaneStatus,
     observed: Rc<RefCell<Observed>>,
 }
 
 impl Plane {
-    pub fn new(node: String, fence: &Fence, observed: Rc<RefCell<Observed>>) -> Plane {
+    pub fn new(node: String, fence: &Fence, conntrack: Conntrack, observed: Rc<RefCell<Observed>>) -> Plane {
+        // The previous agent may have stopped between the fence and the address.
+        let installed = conntrack.list_ips();
+        let inherited = fence.allowed_ips().iter().filter(|(ip, _)| installed.contains(ip));
+
         Plane {
             node,
             orders: DesiredState::default(),
             neighbours: Vec::new(),
             received: OrderId::default(),
-            claims: fence
-                .allowed_ips()
-                .iter()
-                .map(|(ip, epoch)| (*ip, Claim { epoch: *epoch, probed_until: None }))
-                .collect(),
+            claims: inherited.map(|(ip, epoch)| (*ip, Claim::inherit(*epoch, conntrack.shared_block(*ip)))).collect(),
+            conntrack,
+            hand_overs: Vec::new(),
             is_leased: true,
             next: DataPlaneStatus::default(),
             sent: DataPlaneStatus::default(),
@@ -123,24 +143,18 @@ impl Plane {
             observed.rerouted = Some(SystemTime::now());
         }
         let has_new_routes = order.all_routes || !order.routes.is_empty() || !order.ended_routes.is_empty();
+        drop(observed);
+
         self.orders.apply_order(order);
-        let DesiredState { assignments, routes, has_routes, .. } = &self.orders;
-        if self.orders.has_assignments {
-            self.claims.retain(|address, claim| {
-                assignments
-                    .get(address)
-                    .is_some_and(|it| std::mem::replace(&mut claim.epoch, it.epoch) == it.epoch || it.is_continued)
-            });
-        }
-        if !has_routes {
+        self.release_unassigned();
+        if !self.orders.has_routes {
             return;
         }
-        for (address, assignment) in assignments {
-            self.claims.entry(*address).or_insert_with(|| {
-                observed.taken += 1;
-                Claim { epoch: assignment.epoch, probed_until: Some(now + PROBE_DURATION) }
-            });
-        }
+
+        let taken = self.claim_assigned(now);
+        let mut observed = self.observed.borrow_mut();
+        observed.taken += taken;
+        let routes = &self.orders.routes;
         let local = || routes.values().filter(|route| route.node == self.node && !route.egress_node.is_empty());
         let egress_nodes: BTreeSet<String> = local().map(|route| route.egress_node.clone()).collect();
         let realised = local().filter(|route| route.realised).count();
@@ -151,6 +165,60 @@ impl Plane {
             observed.state.readings().routes = self.selected_routes();
         }
         (observed.routed, observed.egress_nodes) = (realised, egress_nodes);
+    }
+
+    fn release_unassigned(&mut self) {
+        for (address, assignment) in self.orders.assignments.iter().filter(|(_, it)| it.is_continued) {
+            self.claims.entry(*address).and_modify(|claim| claim.epoch = assignment.epoch);
+        }
+
+        for (address, claim) in self.claims.extract_if(.., |address, it| self.orders.has_withdrawn(*address, it.epoch))
+        {
+            if claim.probed_until.is_none() {
+                self.hand_overs.push(claim.continuity.into_hand_over(address, &self.conntrack.remove_ip(address)));
+            }
+        }
+    }
+
+    /// Returns the number of new claims.
+    fn claim_assigned(&mut self, now: Instant) -> u64 {
+        for leftover in self.conntrack.list_ips().into_iter().filter(|it| !self.claims.contains_key(it)) {
+            self.conntrack.remove_ip(leftover);
+        }
+
+        let mut taken = 0;
+        for (address, assignment) in &self.orders.assignments {
+            let received = self.orders.hand_overs.remove(address);
+            let claim = self.claims.entry(*address).or_insert_with(|| {
+                taken += 1;
+                Claim::new(assignment.epoch, Some(if received.is_some() { now } else { now + PROBE_DURATION }))
+            });
+            if let Some(received) = received {
+                claim.continuity.receive(received, claim.probed_until.is_none());
+            }
+        }
+        taken
+    }
+
+    /// Imports the connections of the hosted IPs, and writes their SNAT rules.
+    fn program_snat(&mut self) {
+        for (address, claim) in self.claims.iter_mut().filter(|(_, it)| it.probed_until.is_none()) {
+            let source = address.to_string();
+            let mut routes = self.orders.routes.values().filter(|it| !self.orders.is_reassigned(*address, &it.egress));
+            let route = routes.find(|it| it.egress_node == self.node && it.source == source && it.shared_block != 0);
+            let routed_block = route.map_or(0, |it| it.shared_block);
+
+            if let Some(pending) = claim.continuity.pending_import() {
+                let wanted: Vec<_> =
+                    pending.iter().copied().filter(|it| claim.continuity.may_import(it, routed_block)).collect();
+                // A full table takes nothing, so a block that is given up has no connections.
+                claim.continuity.finish_import(&self.conntrack.import(&wanted));
+            }
+
+            let block = Some(claim.continuity.kept_block()).filter(|block| *block != 0).unwrap_or(routed_block);
+            claim.continuity.record_used_block(block);
+            self.conntrack.set_block(*address, block);
+        }
     }
 
     fn is_rerouted(&self, route: &v1::PodRoute) -> bool {
@@ -172,17 +240,28 @@ impl Plane {
 
     /// Hosts the IPs whose probes have ended, and returns the status if it has changed.
     pub fn poll_status(&mut self, now: Instant) -> Option<DataPlaneStatus> {
-        let is_leased = self.is_leased;
-        let carried = self.claims.iter_mut().map(|(address, claim)| {
-            claim.probed_until.take_if(|until| is_leased && *until <= now);
-            let (address, realised) = (address.to_string(), claim.probed_until.is_none());
-            v1::CarriedAddress { address, epoch: claim.epoch, realised, ..Default::default() }
+        for claim in self.claims.values_mut().filter(|_| self.is_leased) {
+            claim.probed_until.take_if(|until| *until <= now);
+        }
+        if self.orders.has_routes {
+            self.program_snat();
+        }
+
+        let carried = self.claims.iter().map(|(address, claim)| v1::CarriedAddress {
+            address: address.to_string(),
+            epoch: claim.epoch,
+            realised: claim.probed_until.is_none() && self.is_leased,
+            kept_shared_block: claim.continuity.kept_block(),
+            ..Default::default()
         });
         self.next.report.carried = carried.collect();
         self.observed.borrow_mut().hosted = self.next.report.carried.iter().filter(|it| it.realised).count();
-        (self.sent != self.next).then(|| {
+
+        (self.sent != self.next || !self.hand_overs.is_empty()).then(|| {
             self.sent.clone_from(&self.next);
-            self.next.clone()
+            let mut status = self.next.clone();
+            status.report.hand_overs = std::mem::take(&mut self.hand_overs);
+            status
         })
     }
 
@@ -192,7 +271,7 @@ impl Plane {
         self.orders.has_routes.then(|| self.orders.routes.values().filter(|it| !is_stale(it)).cloned().collect())
     }
 
-    pub fn selected_routes(&self) -> Vec<v1::PodRoute> {
+    fn selected_routes(&self) -> Vec<v1::PodRoute> {
         self.orders.routes.values().filter(|it| it.selected && self.orders.has_routes).cloned().collect()
     }
 }

@@ -9,7 +9,9 @@ use std::time::{Duration, Instant};
 use holdfast_api::v1::{self, PeerMessage};
 use parking_lot::Mutex;
 
+use super::conntrack::Conntrack;
 use super::plane::Plane;
+use crate::egress::data_plane::Event;
 use crate::egress::failpoints::Failpoints;
 use crate::egress::fence::DesiredFence;
 use crate::egress::fence::simulated::Kernel;
@@ -21,7 +23,8 @@ use crate::egress::witness::Witness;
 #[derive(Default)]
 pub struct Boot {
     pub kernel: Kernel,
-    /// The routes that the kernel steers and translates by.
+    pub conntrack: Conntrack,
+    /// The routes that the kernel steers and translates by, which the agent also saves for its successor.
     pub routes: Vec<v1::PodRoute>,
     /// The agent's file of witnesses.
     pub witnesses: Arc<Mutex<v1::WitnessConfig>>,
@@ -51,6 +54,9 @@ pub enum Effect {
 pub struct Process {
     session: Session,
     plane: Plane,
+    /// The events that the data plane has not handled, because it is stalled.
+    events: Vec<Event>,
+    is_plane_stalled: bool,
     restart_lease: Duration,
     transactions: VecDeque<DesiredFence>,
 }
@@ -71,7 +77,10 @@ impl Process {
         };
         let witness = Witness::new(node.to_owned(), config, Box::new(save));
         Ok(Process {
-            plane: Plane::new(node.to_owned(), &fence, Rc::default()),
+            plane: Plane::new(node.to_owned(), &fence, boot.conntrack.clone(), Rc::default()),
+            // The data plane reports the previous agent's state before the session sends anything.
+            events: vec![Event::KernelChanged],
+            is_plane_stalled: false,
             restart_lease: options.restart_lease,
             session: Session::new(options, fence, witness, Failpoints::default(), seed, now),
             transactions: VecDeque::new(),
@@ -82,29 +91,35 @@ impl Process {
         !self.transactions.is_empty()
     }
 
+    /// A stalled data plane does nothing, as during a long dump of conntrack.
+    pub fn set_plane_stalled(&mut self, is_stalled: bool) {
+        self.is_plane_stalled = is_stalled;
+    }
+
     pub fn is_timer_due(&self, now: Instant) -> bool {
-        now >= self.session.next_timer() || self.plane.next_deadline().is_some_and(|due| now >= due)
+        now >= self.session.next_timer() || self.is_plane_due(now)
+    }
+
+    fn is_plane_due(&self, now: Instant) -> bool {
+        !self.is_plane_stalled && (!self.events.is_empty() || self.plane.next_deadline().is_some_and(|due| now >= due))
     }
 
     pub fn handle_stimulus(&mut self, stimulus: Stimulus, boot: &mut Boot, now: Instant) -> Vec<Effect> {
         let (mut effects, mut next) = (Vec::new(), self.convert_stimulus(stimulus, boot));
         while let Some(input) = next.take() {
-            let mut has_plane_run = self.plane.next_deadline().is_some_and(|due| now >= due);
             for output in self.session.handle_input(input, now) {
                 match output {
                     Output::Heartbeat(report) => effects.push(Effect::Heartbeat(report)),
                     Output::StreamTimedOut => effects.push(Effect::CloseStream),
                     Output::Peer(node, message) => effects.push(Effect::Peer(node, message)),
                     Output::Commit(transaction) => self.transactions.extend(transaction),
-                    Output::DataPlane(event) => {
-                        self.plane.handle_event(event, now);
-                        has_plane_run = true;
-                    }
+                    Output::DataPlane(event) => self.events.push(event),
                     Output::Exit { .. } => effects.push(Effect::Exit),
-                    Output::Renewed { .. } | Output::Extended | Output::Lapsed => {}
+                    Output::Renewed { .. } | Output::Extended | Output::Lapsed | Output::Discarded(_) => {}
                 }
             }
-            if has_plane_run {
+            if self.is_plane_due(now) {
+                self.events.drain(..).for_each(|event| self.plane.handle_event(event, now));
                 self.plane.programmed_routes().into_iter().for_each(|routes| boot.routes = routes);
                 next = self.plane.poll_status(now).map(|it| Input::DataPlane(Box::new(it)));
             }
@@ -114,7 +129,9 @@ impl Process {
 
     fn convert_stimulus(&mut self, stimulus: Stimulus, boot: &Boot) -> Option<Input> {
         Some(match stimulus {
-            Stimulus::Welcome(welcome) => Input::Welcome(welcome, self.plane.selected_routes()),
+            Stimulus::Welcome(welcome) => {
+                Input::Welcome(welcome, boot.routes.iter().filter(|it| it.selected).cloned().collect())
+            }
             Stimulus::Order(order) => Input::Order(order),
             Stimulus::StreamEnded => Input::StreamEnded,
             Stimulus::Peer(message) => Input::Peer(message),

@@ -4,7 +4,7 @@ use netlink_packet_route::link::LinkFlags;
 
 use super::fixture::{Node, cidr, ip};
 use crate::egress::advertiser::AdvertisingStatus;
-use crate::egress::checks::Settings;
+use crate::egress::checks::{Forwarding, Settings};
 use crate::egress::desired_state::Pool;
 
 #[test]
@@ -22,6 +22,10 @@ fn a_pool_is_unserved_if_its_traffic_would_not_pass() {
         ("198.51.100.9", None, ("", 0), Some("no interface")),
         ("198.51.100.9", Some("198.51.100.1/24"), ("", 0), Some("198.51.100.1 does not answer on eth0")),
         ("203.0.113.9", Some("203.0.113.1/24"), ("", 0), None),
+        ("203.0.113.9", Some("203.0.113.1/24"), ("ipv4/conf/all/arp_ignore", 2), Some("arp_ignore")),
+        ("203.0.113.9", Some("203.0.113.1/24"), ("ipv4/conf/all/arp_ignore", 1), None),
+        ("10.88.200.1", None, ("ipv4/conf/all/arp_ignore", 2), None),
+        ("10.88.200.1", None, ("ipv4/conf/eth0/arp_ignore", 8), Some("arp_ignore")),
         ("172.31.0.9", None, ("", 0), Some("the interface lan has no carrier")),
     ] {
         let mut node = Node::routed();
@@ -34,10 +38,9 @@ fn a_pool_is_unserved_if_its_traffic_would_not_pass() {
         node.desired.named_pools.push(pool);
         let settings = Settings {
             sysctl: &|name| (name == setting.0).then_some(setting.1),
-            has_strict_firewalld: setting.0 == "firewalld",
+            forwarding: Some(Forwarding { has_strict_firewalld: setting.0 == "firewalld", tunnel_error: None }),
             silent_gateways: &["198.51.100.1".to_owned()],
             advertising: AdvertisingStatus::default(),
-            tunnel_error: None,
             vlan_errors: &[].into(),
         };
         let why = node.plan().check_health("here", &settings).unserved_pools.remove("p");
@@ -64,10 +67,9 @@ fn a_pool_on_no_lan_is_routed_and_needs_a_route_and_a_session() {
         let advertising = AdvertisingStatus { link: Some(link.to_owned()), faults, ..AdvertisingStatus::default() };
         let settings = Settings {
             sysctl: &|_| None,
-            has_strict_firewalld: false,
+            forwarding: Some(Forwarding { has_strict_firewalld: false, tunnel_error: None }),
             silent_gateways: &[],
             advertising,
-            tunnel_error: None,
             vlan_errors: &[].into(),
         };
         let mut health = node.plan().check_health("here", &settings);
@@ -78,5 +80,23 @@ fn a_pool_on_no_lan_is_routed_and_needs_a_route_and_a_session() {
             "{address}: {why:?}"
         );
         assert!(why.zip(expected).is_none_or(|(why, expected)| why.contains(expected)), "{address} on {link}");
+    }
+}
+
+#[test]
+fn cilium_may_prefer_an_egress_ip_below_the_nodes_own() {
+    for (address, is_warned) in [("10.88.0.5", true), ("10.88.200.1", false), ("fd88::e:1", true)] {
+        let mut node = Node::routed();
+        node.host(address, 1);
+        let settings = Settings {
+            sysctl: &|_| None,
+            forwarding: None,
+            silent_gateways: &[],
+            advertising: AdvertisingStatus::default(),
+            vlan_errors: &[].into(),
+        };
+
+        let warnings = node.plan().check_health("here", &settings).warnings;
+        assert_eq!(warnings.iter().any(|it| it.contains("NodePort")), is_warned, "{address}: {warnings:?}");
     }
 }

@@ -2,27 +2,33 @@
 //!
 //! It has its own thread, because listing a large conntrack table must not delay a failover.
 
+mod daemons;
 mod paths;
 mod ports;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use holdfast_api::v1::TrafficReport;
-use holdfast_api::v1::traffic_report::Stall;
+use holdfast_api::v1::traffic_report::{Stall, Step};
 use tokio::sync::watch;
 use tracing::warn;
 
-use self::paths::{Counts, PathTracker, STALL_EXPIRY, STALL_GRACE};
+use self::daemons::Daemons;
+use self::paths::{Counts, Example, PathTracker, STALL_EXPIRY, STALL_GRACE};
 use super::plan::{FullBlock, Plan};
-use super::ruleset::{BGP_ROUTERS, INET, MISDIRECTED, MISDIRECTED_TIMEOUT, PathId};
+use super::ruleset::{
+    ATTEMPT_TIMEOUT, ATTEMPTS_TCP, ATTEMPTS_UDP, BGP_ROUTER_TIMEOUT, BGP_ROUTERS, INET, MISDIRECTED,
+    MISDIRECTED_TIMEOUT, PathId,
+};
 use super::state::State;
 use crate::bgp;
-use crate::netlink::conntrack::{self, Connection, Entry};
+use crate::netlink::conntrack::{self, Connection};
 use crate::netlink::nft;
+use crate::netlink::nft::Count;
 use crate::netlink::ranges::Ranges;
 use crate::netlink::socket::Netlink;
 
@@ -39,13 +45,26 @@ pub struct Targets {
     paths: BTreeMap<PathId, bool>,
     blocks: BTreeMap<IpAddr, Ranges<u32>>,
     hosted: BTreeSet<IpAddr>,
+    /// The Node of each selected Pod, and its egress IP by destination.
+    pods: BTreeMap<IpAddr, (String, Ranges<Option<IpAddr>>)>,
 }
 
 impl Targets {
     pub fn from_plan(plan: &Plan) -> Targets {
         let selected = plan.local_pods().filter(|(_, pod)| pod.is_selected());
         let blocks = selected.map(|(address, pod)| (address, pod.paths.map(|path| path.ports.own))).collect();
-        Targets { paths: plan.measured_paths(), blocks, hosted: plan.exits.keys().copied().collect() }
+        let pods = plan.pods.iter().filter(|(_, pod)| pod.is_selected());
+        let pods = pods
+            .map(|(address, pod)| (*address, (pod.route.node.clone(), pod.paths.map(|path| path.source))))
+            .collect();
+
+        Targets { paths: plan.measured_paths(), blocks, hosted: plan.exits.keys().copied().collect(), pods }
+    }
+
+    /// The egress IP and the Pod's Node of a connection.
+    fn find_path(&self, (pod, destination): Example) -> Option<(IpAddr, &str)> {
+        let (node, sources) = self.pods.get(&pod)?;
+        Some(((*sources.value_at(destination.ip()))?, node))
     }
 }
 
@@ -96,6 +115,7 @@ struct Monitor {
     trackers: Option<BTreeMap<PathId, PathTracker>>,
     /// The time since which replies to each IP have been misdirected.
     misdirected: BTreeMap<IpAddr, Instant>,
+    daemons: Daemons,
     /// Conntrack's count of failed insertions, and when it last grew.
     nat_failures: (u64, Option<Instant>),
     /// When the last audit began, and how long it took.
@@ -108,10 +128,12 @@ impl Monitor {
     fn take_sample(&mut self, netlink: &Netlink, targets: &Targets, now: Instant) -> io::Result<()> {
         self.sample_paths(netlink, targets, now)?;
         self.sample_misdirected(netlink, now)?;
-        let routers: BTreeSet<_> = nft::read_expiries(netlink, INET, BGP_ROUTERS)?.into_keys().collect();
-        // An administrator who tries the port is no daemon.
-        self.latest.contested_routers =
-            Some(routers).filter(|it| !it.is_empty() && bgp::has_listener()).unwrap_or_default();
+
+        let expiries = nft::read_expiries(netlink, INET, BGP_ROUTERS)?.into_iter();
+        let attempts = expiries
+            .filter_map(|(router, left)| Some((router, (Instant::now() + left).checked_sub(BGP_ROUTER_TIMEOUT)?)));
+        self.latest.contested_routers = self.daemons.find_contested(&attempts.collect(), bgp::has_listener, now);
+
         self.audit_ports(netlink, targets, now)
     }
 
@@ -121,43 +143,64 @@ impl Monitor {
         trackers.retain(|path, _| targets.paths.contains_key(path));
         for (path, is_hosted) in &targets.paths {
             // A transaction during the dump may hide rules.
-            let Some([retransmitted, entered, sent, answered]) = counters.get(&path.chain_name()).map(Vec::as_slice)
-            else {
-                continue;
-            };
-            let (counts, tracker) = (
-                [entered, sent, answered, retransmitted].map(|it| it.packets),
-                trackers.entry(path.clone()).or_default(),
-            );
+            let counters = counters.get(&path.chain_name()).and_then(|it| <[Count; 6]>::try_from(it.as_slice()).ok());
+            let Some(counters) = counters.map(|all| all.map(|it| it.packets)) else { continue };
+
+            let tracker = trackers.entry(path.clone()).or_default();
             match (is_first, is_hosted) {
-                (true, _) => *tracker = PathTracker::inherit_counts(counts, now),
-                (false, false) => *tracker = PathTracker::starting_at(counts),
-                (false, true) => self.count_connections(path, tracker.add_sample(counts, now)),
+                (true, _) => *tracker = PathTracker::inherit_counters(counters, now),
+                (false, false) => *tracker = PathTracker::starting_at(counters),
+                (false, true) => self.count_connections(path, tracker.add_sample(counters, now)),
             }
         }
-        let stalls = trackers.iter().filter_map(|(path, tracker)| {
-            let (step, is_sustained) = tracker.find_stall(now)?;
-            let PathId { address, pod_node, egress_node } = path.clone();
-            Some(Stall { address: address.to_string(), pod_node, egress_node, step: step.into(), is_sustained })
-        });
-        let mut stalls: Vec<_> = stalls.collect();
+
+        let examples = find_examples(netlink, targets, &mut trackers, now);
+        let mut stalls = self.list_stalls(&mut trackers, now);
         self.latest.report.is_complete = stalls.len() <= REPORTED_MAX && trackers.values().all(PathTracker::is_known);
         // Servers that do not answer must not crowd out a fault of this Node.
         stalls.sort_by_key(|stall| stall.step);
         stalls.truncate(REPORTED_MAX);
         self.latest.report.stalls = stalls;
         self.trackers = Some(trackers);
-        Ok(())
+        examples
     }
 
-    fn count_connections(&mut self, path: &PathId, [entered, sent, replies, _]: Counts) {
+    fn list_stalls(&self, trackers: &mut BTreeMap<PathId, PathTracker>, now: Instant) -> Vec<Stall> {
+        let from_tunnel = trackers.iter().filter(|(path, _)| path.pod_node != self.node);
+        let last_forwarded = from_tunnel.filter_map(|(_, tracker)| tracker.last_sent()).max();
+
+        let stalls = trackers.iter_mut().filter_map(|(path, tracker)| {
+            let (step, misses) = tracker.find_stall(now)?;
+            // A firewall that forwards other connections from the tunnel denies these on purpose.
+            let is_denied = step == Step::Sent && last_forwarded > Some(misses.first);
+
+            let (pod, destination) =
+                misses.example.map(|(pod, to)| (pod.to_string(), to.to_string())).unwrap_or_default();
+            let PathId { address, pod_node, egress_node } = path.clone();
+            let is_sustained = misses.is_sustained() && !is_denied;
+            Some(Stall {
+                address: address.to_string(),
+                pod_node,
+                egress_node,
+                step: step.into(),
+                is_sustained,
+                pod,
+                destination,
+            })
+        });
+        stalls.collect()
+    }
+
+    fn count_connections(&mut self, path: &PathId, growth: Counts) {
+        let sent: u64 = growth.sent.iter().sum();
         let is_of_local_pods = path.pod_node == self.node;
         self.has_new_connections |= is_of_local_pods && sent > 0;
-        self.state.count_connections(if is_of_local_pods { "steered" } else { "arrived" }, entered);
+
+        self.state.count_connections(if is_of_local_pods { "steered" } else { "arrived" }, growth.entered);
         if path.egress_node == self.node {
             self.state.count_connections("left", sent);
             // A UDP flow may have several early replies.
-            self.state.count_connections("answered", replies.min(sent));
+            self.state.count_connections("answered", sent.min(growth.answered.iter().sum()));
         } else {
             self.state.count_connections("tunnelled", sent);
         }
@@ -186,8 +229,7 @@ impl Monitor {
             it.can_be_added()
                 && (targets.blocks.contains_key(&it.client.ip()) || targets.hosted.contains(&it.source.ip()))
         };
-        let entries = if targets.paths.is_empty() { Vec::new() } else { Entry::list(netlink, is_relevant)? };
-        let connections: Vec<_> = entries.into_iter().map(|entry| entry.connection).collect();
+        let connections = if targets.paths.is_empty() { Vec::new() } else { Connection::list(netlink, is_relevant)? };
         self.latest.full_blocks = ports::find_full_blocks(&connections, &targets.blocks);
         let has_failures = self.nat_failures.1.is_some_and(|at| now < at + STALL_EXPIRY);
         let exhausted = has_failures.then(|| ports::find_exhausted(&connections, &targets.hosted));
@@ -203,4 +245,41 @@ impl Monitor {
         let is_wanted = self.nat_failures.1 > Some(began) || (may_have_changed && now >= began + AUDIT_INTERVAL);
         is_wanted && now >= began + took * AUDIT_BACKOFF
     }
+}
+
+/// Gives each new stall the latest attempt on its path. All attempts have failed since the stall began.
+fn find_examples(
+    netlink: &Netlink,
+    targets: &Targets,
+    trackers: &mut BTreeMap<PathId, PathTracker>,
+    now: Instant,
+) -> io::Result<()> {
+    let stalls = trackers.iter_mut().filter_map(|(path, tracker)| Some((path, tracker.find_stall(now)?)));
+    let lacking = stalls.filter(|(_, (_, it))| it.example.is_none() && now < it.last + ATTEMPT_TIMEOUT);
+    let lacking: Vec<_> = lacking.collect();
+    if lacking.is_empty() {
+        return Ok(());
+    }
+
+    let read_latest = |set| -> io::Result<HashMap<_, _>> {
+        let mut flows = nft::read_flows(netlink, INET, set)?;
+        flows.sort_unstable_by_key(|(.., left)| *left);
+        Ok(flows
+            .into_iter()
+            .filter_map(|(pod, to, left)| Some((targets.find_path((pod, to))?, (left, (pod, to)))))
+            .collect())
+    };
+    let tcp = read_latest(ATTEMPTS_TCP)?;
+    let udp = read_latest(ATTEMPTS_UDP)?;
+
+    for (path, (step, misses)) in lacking {
+        let key = (path.address, path.pod_node.as_str());
+        let latest = match step {
+            Step::Answered => tcp.get(&key),
+            Step::DatagramAnswered => udp.get(&key),
+            Step::Sent | Step::Unspecified => tcp.get(&key).max(udp.get(&key)),
+        };
+        misses.example = latest.map(|(_, example)| *example);
+    }
+    Ok(())
 }

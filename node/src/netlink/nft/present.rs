@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use netlink_packet_netfilter::nftables::{
@@ -165,6 +165,24 @@ pub fn read_expiries(netlink: &Netlink, table: TableId, set: &str) -> io::Result
     let [four, six] =
         Family::BOTH.map(|family| ignore_not_found(dump_elements(netlink, table, &family_set_name(set, family), read)));
     Ok(four?.into_iter().chain(six?).collect())
+}
+
+/// The clients and servers in a dynamic set of flows, of both families, each with the time until it expires.
+pub fn read_flows(netlink: &Netlink, table: TableId, set: &str) -> io::Result<Vec<(IpAddr, SocketAddr, Duration)>> {
+    let read = |it: Attributes| {
+        let (key, _) = parse_element(it)?;
+        // The port is padded to four bytes.
+        let (addresses, [high, low, ..]) = key.split_last_chunk::<4>()?;
+        let (client, server) = addresses.split_at(addresses.len() / 2);
+
+        let server = SocketAddr::new(from_octets(server)?, u16::from_be_bytes([*high, *low]));
+        let left = u64::from_be_bytes(it.get_array(NFTA_SET_ELEM_EXPIRATION)?);
+        Some((from_octets(client)?, server, Duration::from_millis(left)))
+    };
+
+    let [four, six] =
+        Family::BOTH.map(|family| ignore_not_found(dump_elements(netlink, table, &family_set_name(set, family), read)));
+    Ok([four?, six?].concat())
 }
 
 fn dump_elements<T>(

@@ -104,7 +104,7 @@ fn vlans_and_bonds_carry_traffic_and_are_fenced(guest: &mut Guest) {
             route.expect_source(address);
         }
     };
-    guest.start_agent(6, "carried");
+    guest.start_agent(6, "hosting egress IPs");
     expect_traffic(guest, 6);
     expect_source_of_guest_pod(guest, Some(egresses[0].1));
     assert_eq!(list_vlan_links(guest, 6), "veth-hf.30@bond0 veth-hf.31@bond0");

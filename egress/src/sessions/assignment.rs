@@ -1,0 +1,317 @@
+//! Decides which Node is assigned each egress IP. A Node gets an IP only when no other Node can still hold it.
+
+use std::collections::{BTreeMap, HashMap};
+use std::net::IpAddr;
+use std::time::Instant;
+
+use holdfast_api::v1;
+use holdfast_statemachine::Name;
+use holdfast_statemachine::session::SessionState;
+
+use super::{AddressState, Sessions};
+use crate::lease::Agent;
+use crate::placements::{Item, Owner, Place, Placements};
+
+/// The Nodes that may hold each IP.
+type Holders = HashMap<IpAddr, Vec<Name>>;
+/// The Nodes that list each address as their own.
+type Listings<'a> = HashMap<IpAddr, Vec<(&'a Name, &'a Agent)>>;
+
+/// What the ledger and the agents say, before any assignment changes.
+struct Survey<'a> {
+    placements: &'a Placements,
+    holders: &'a Holders,
+    listings: Listings<'a>,
+    /// A Node that may hold any IP, because it has not reported to this leader.
+    unreported: Option<&'a Name>,
+}
+
+impl Survey<'_> {
+    fn holders_of(&self, address: IpAddr) -> &[Name] {
+        self.holders.get(&address).map_or(&[], Vec::as_slice)
+    }
+}
+
+/// The result for all IPs.
+#[derive(Default)]
+struct Decisions {
+    assignments: HashMap<Name, BTreeMap<IpAddr, v1::Assignment>>,
+    /// The IPs that stay on their holder although they are placed elsewhere, with the reason.
+    delayed: HashMap<IpAddr, String>,
+}
+
+impl Decisions {
+    /// Of several Egresses with one static IP, the first counts.
+    fn assign(&mut self, node: &Name, it: &Item, epoch: u64) {
+        let of_node = self.assignments.entry(node.clone()).or_default();
+        of_node.entry(it.address).or_insert_with(|| v1::Assignment { epoch, ..it.assignment.clone() });
+    }
+}
+
+impl Sessions {
+    /// Assigns the egress IPs to the agents. Returns the state of each.
+    pub fn assign_ips(&mut self, placements: &Placements, now: Instant) -> Vec<AddressState> {
+        let holders = self.list_holders();
+        self.begin_moves(placements, &holders, now);
+
+        let survey = Survey {
+            placements,
+            holders: &holders,
+            listings: self.list_own_addresses(placements),
+            unreported: self.agents.iter().find(|(_, agent)| agent.may_hold.is_none()).map(|(node, _)| node),
+        };
+        let mut decisions = Decisions::default();
+        let states: Vec<_> =
+            placements.addresses.iter().map(|it| self.assign_ip(it, &survey, &mut decisions)).collect();
+
+        self.advance_moves(placements, &states, &mut decisions, now);
+        for (node, agent) in &mut self.agents {
+            let assignments = decisions.assignments.remove(node).unwrap_or_default();
+            agent.set_assignments(assignments, self.moves.list_departures(node));
+        }
+        states
+    }
+
+    fn list_holders(&self) -> Holders {
+        let mut holders = Holders::new();
+        for (node, agent) in &self.agents {
+            for address in agent.may_hold.iter().flatten() {
+                holders.entry(*address).or_default().push(node.clone());
+            }
+        }
+        holders
+    }
+
+    /// Only static IPs need this.
+    fn list_own_addresses(&self, placements: &Placements) -> Listings<'_> {
+        let mut listings = Listings::new();
+        if placements.addresses.iter().any(|it| matches!(it.place, Place::Static(_))) {
+            for (node, agent) in self.agents.iter().filter(|(_, agent)| agent.may_host_ips()) {
+                agent.own_addresses.iter().for_each(|it| listings.entry(*it).or_default().push((node, agent)));
+            }
+        }
+        listings
+    }
+
+    /// Begins a move for each IP that is placed on one Node and held by another.
+    fn begin_moves(&mut self, placements: &Placements, holders: &Holders, now: Instant) {
+        let placed: HashMap<_, _> = placements.list_placed().map(|(it, _)| (it.address, it.assignment.epoch)).collect();
+        self.moves.end_obsolete(|address| placed.get(&address).copied());
+
+        for (it, next) in placements.list_placed() {
+            let holder = match holders.get(&it.address).map(Vec::as_slice) {
+                Some([only]) if only != next => Some(only),
+                _ => None,
+            };
+            if self.moves.direct(it.address, holder, next, it.assignment.epoch, now) {
+                self.agents.entry(next.clone()).and_modify(Agent::request_report);
+                self.pending_orders.insert(next.clone());
+            }
+        }
+    }
+
+    fn advance_moves(
+        &mut self,
+        placements: &Placements,
+        states: &[AddressState],
+        decisions: &mut Decisions,
+        now: Instant,
+    ) {
+        for (it, state) in placements.addresses.iter().zip(states) {
+            let Place::On(next) = &it.place else { continue };
+            let assignment = decisions.assignments.get(next).and_then(|all| all.get(&it.address));
+
+            if let Some(why) = decisions.delayed.remove(&it.address) {
+                self.moves.record_obstacle(it.address, why, now);
+            } else if matches!(state, AddressState::Hosted(node) if node == next) {
+                self.moves.finish(it.address);
+            } else if assignment.is_some() {
+                self.moves.record_assignment(it.address);
+            }
+        }
+    }
+
+    fn assign_ip(&self, it: &Item, survey: &Survey, decisions: &mut Decisions) -> AddressState {
+        if let Some(node) = self.keep_inherited_ip(it, survey, decisions) {
+            return self.describe_hosting(it.address, node, self.agents[node].carried.get(&it.address));
+        }
+
+        // Continuing an assignment is always safe, and stopping it helps only if nothing else delays the move.
+        if let Some((holder, previous)) = self.find_previous_placement(it, survey)
+            && let Some(why) = self.find_reason_to_stay(it, holder, survey)
+        {
+            decisions.assign(holder, it, previous.epoch);
+            decisions.delayed.insert(it.address, why);
+            return self.describe_hosting(it.address, holder, self.agents[holder].find_carried(it.address, previous));
+        }
+
+        let (node, agent) = match self.find_host(it, survey.placements, &survey.listings) {
+            Ok(host) => host,
+            Err(state) => return state,
+        };
+        if agent.last_heartbeat.is_none() && agent.may_hold.iter().any(|held| held.contains(&it.address)) {
+            // It has been restarting since before this term.
+            let realised = v1::CarriedAddress { realised: true, ..Default::default() };
+            return self.describe_hosting(it.address, node, Some(&realised));
+        }
+        if !agent.was_assigned(it.address, it.assignment.epoch) {
+            let other_holder = survey.holders_of(it.address).iter().find(|holder| *holder != node);
+            if let Some(why) = self.find_obstacle(node, other_holder, survey) {
+                return AddressState::Waiting(node.clone(), why);
+            }
+        }
+
+        decisions.assign(node, it, it.assignment.epoch);
+        self.describe_hosting(it.address, node, agent.find_carried(it.address, &it.assignment))
+    }
+
+    /// The Node to which this leader has assigned the IP in an earlier epoch, if it can go on hosting it.
+    fn find_previous_placement<'a>(&'a self, it: &Item, survey: &'a Survey) -> Option<(&'a Name, &'a v1::Assignment)> {
+        let [holder] = survey.holders_of(it.address) else { return None };
+        let agent = Some(&self.agents[holder]).filter(|agent| agent.may_host_ips())?;
+        let assigned = agent.assignment_of(it.address).filter(|old| old.egress == it.assignment.egress)?;
+
+        let is_earlier = assigned.epoch != 0 && assigned.epoch != it.assignment.epoch;
+        (is_earlier && matches!(it.place, Place::On(_))).then_some((holder, assigned))
+    }
+
+    /// Why the next Node could not take the IP if its holder released it now.
+    fn find_reason_to_stay(&self, it: &Item, holder: &Name, survey: &Survey) -> Option<String> {
+        let Ok((next, agent)) = self.find_host(it, survey.placements, &survey.listings) else {
+            return Some("no agent there can host it".to_owned());
+        };
+
+        let has_answered = next == holder || (agent.has_stream() && self.moves.has_answer(it.address));
+        self.find_obstacle(next, None, survey)
+            .or_else(|| (!has_answered).then(|| "its agent has not answered".to_owned()))
+    }
+
+    /// Why a Node may not be assigned an IP that it lacks.
+    fn find_obstacle(&self, node: &Name, other_holder: Option<&Name>, survey: &Survey) -> Option<String> {
+        // A later leader must wait for this Node, and this one must notice its loss within a lease.
+        let agent = &self.agents[node];
+        if !agent.accepts_new_ips() || !agent.is_awake() {
+            return Some(self.explain_silence(node).unwrap_or_else(|| "its agent is not ready".to_owned()));
+        }
+
+        if let Some(other) = other_holder.or(survey.unreported) {
+            return Some(self.explain_silence(other).unwrap_or_else(|| format!("Node {other} may still host it")));
+        }
+
+        // A restored ledger may lack the session of the Node that holds the IP.
+        let is_in_doubt = self.witnesses.has_unconfirmed_set();
+        is_in_doubt.then(|| format!("a lease from before the restore may still be valid, and {}", self.remedy))
+    }
+
+    /// Why a Node's last report may be stale.
+    fn explain_silence(&self, node: &Name) -> Option<String> {
+        self.overdue.contains(node).then(|| format!("the agent on Node {node} is unresponsive, and {}", self.remedy))
+    }
+
+    /// Derives an assigned IP's state from its Node's report.
+    fn describe_hosting(&self, address: IpAddr, node: &Name, reported: Option<&v1::CarriedAddress>) -> AddressState {
+        match (reported, self.explain_silence(node)) {
+            (Some(it), None) if it.realised => AddressState::Hosted(node.clone()),
+            (Some(it), Some(why)) if it.realised => AddressState::Impaired(node.clone(), why),
+            (Some(v1::CarriedAddress { obstacle, .. }), _) if !obstacle.is_empty() => {
+                AddressState::Blocked(format!("Node {node} cannot host {address}: {obstacle}"))
+            }
+            _ => AddressState::Configuring(node.clone()),
+        }
+    }
+
+    /// During a recovery, leaves an IP on the Node that has hosted it through the outage, and returns that Node.
+    ///
+    /// If several Nodes claim the IP, only one is right, so no claim revokes another.
+    fn keep_inherited_ip<'a>(&self, it: &Item, survey: &'a Survey, decisions: &mut Decisions) -> Option<&'a Name> {
+        let pool = it.pool.as_ref().filter(|_| self.is_recovering && !matches!(it.place, Place::Refused(_)))?;
+        let holders = survey.holders_of(it.address);
+        let has_placement = |agent: &Agent| {
+            !agent.inherited.contains_key(&it.address) && agent.was_assigned(it.address, it.assignment.epoch)
+        };
+        if holders.iter().any(|node| has_placement(&self.agents[node])) {
+            return None;
+        }
+
+        let mut host = None;
+        for node in holders {
+            let agent = &self.agents[node];
+            let may_keep = agent.may_host_ips() && survey.placements.pool_selects_node(pool, node);
+            let Some(&epoch) = agent.inherited.get(&it.address).filter(|_| may_keep) else { continue };
+
+            let is_placed_here = matches!(&it.place, Place::On(placed) if placed == node);
+            decisions.assign(node, it, if is_placed_here { it.assignment.epoch } else { epoch });
+            host = host.filter(|_| !is_placed_here).or(Some(node));
+        }
+        host
+    }
+
+    /// The Node that is to host an address, if its agent can.
+    fn find_host<'a>(
+        &'a self,
+        it: &'a Item,
+        placements: &Placements,
+        listings: &Listings<'a>,
+    ) -> Result<(&'a Name, &'a Agent), AddressState> {
+        let address = it.address;
+        match &it.place {
+            Place::Nowhere => Err(AddressState::Unplaced),
+            Place::Refused(why) => Err(AddressState::Blocked(why.clone())),
+            Place::On(node) => match self.agents.get(node) {
+                Some(agent) if agent.ignores_vlans && it.assignment.vlan != 0 => {
+                    Err(AddressState::Blocked(format!("Node {node} cannot tag its frames")))
+                }
+                Some(agent) if agent.may_host_ips() => Ok((node, agent)),
+                Some(agent) if agent.state() == Some(&SessionState::Vanished) => Err(AddressState::Blocked(format!(
+                    "{address} stays on Node {node}, because many agents became unresponsive at once: if the Node has \
+                     failed, run `holdfast drain {node}`"
+                ))),
+                _ => Err(AddressState::Waiting(node.clone(), "no agent there hosts egress IPs".to_owned())),
+            },
+            Place::Static(owner) => Sessions::find_static_host(address, owner, placements, listings)
+                .map_err(|error| AddressState::Blocked(error.to_string())),
+        }
+    }
+
+    /// The Node of a static egress IP. Another Node cannot take the IP, or block it, by listing it too.
+    fn find_static_host<'a>(
+        address: IpAddr,
+        owner: &Owner,
+        placements: &Placements,
+        listings: &Listings<'a>,
+    ) -> Result<(&'a Name, &'a Agent), StaticOwnerError> {
+        let hosts = |agent: &Agent| agent.may_hold.as_ref().is_some_and(|held| held.contains(&address));
+        let mut owners = listings.get(&address).cloned().unwrap_or_default();
+        let first = owners.first().map(|(node, _)| *node).ok_or(StaticOwnerError::Absent { address })?;
+        owners.retain(|(node, _)| placements.nodes.get(*node).is_some_and(|host| !host.is_drained));
+        match owner {
+            _ if owners.is_empty() => return Err(StaticOwnerError::Drained { address, node: first.clone() }),
+            Owner::Only(named) => owners.retain(|(node, _)| *node == named),
+            Owner::Any if !owners.iter().any(|(_, agent)| hosts(agent)) => {}
+            Owner::Any | Owner::Unknown => owners.retain(|(_, agent)| hosts(agent)),
+        }
+        match (&owners[..], owner) {
+            ([only], _) => Ok(*only),
+            ([(one, _), (other, _), ..], _) => {
+                Err(StaticOwnerError::Ambiguous { address, one: Name::clone(one), other: Name::clone(other) })
+            }
+            ([], Owner::Only(named)) => Err(StaticOwnerError::Misnamed { address, node: named.clone() }),
+            ([], _) => Err(StaticOwnerError::Unlisted),
+        }
+    }
+}
+
+/// Why no Node hosts a static egress IP.
+#[derive(Debug, thiserror::Error)]
+enum StaticOwnerError {
+    #[error("no Node has {address} on an interface")]
+    Absent { address: IpAddr },
+    #[error("Node {node} has {address}, but is drained")]
+    Drained { address: IpAddr, node: Name },
+    #[error("several Nodes have {address}: {one} and {other}: name one in the annotation holdfast.dev/static-node")]
+    Ambiguous { address: IpAddr, one: Name, other: Name },
+    #[error("holdfast.dev/static-node names Node {node}, which is drained or lacks {address}")]
+    Misnamed { address: IpAddr, node: Name },
+    #[error("the leader has not listed the Egresses yet")]
+    Unlisted,
+}

@@ -1,0 +1,172 @@
+//! Carries the connections of one egress IP through a move, and decides which shared ports are safe afterwards.
+//!
+//! A Node that lacks a connection would give its port to another Pod, which would then get its replies. So a Node uses
+//! the shared ports of its predecessor only after it has imported all their connections. Otherwise it imports none of
+//! them, because those ports must be free by the time that a later Node uses them. No clock and no I/O.
+
+use std::net::{IpAddr, SocketAddr};
+
+use holdfast_api::gateway::{SHARED_BLOCK, is_in_block, is_live};
+use holdfast_api::v1;
+
+use crate::netlink::conntrack::Connection;
+
+/// The connections that another Node has handed over.
+pub struct Received {
+    /// The epoch of the assignment that they came with.
+    pub epoch: u64,
+    connections: Vec<Connection>,
+    /// As in `HandOver`.
+    shared_block: u32,
+}
+
+impl Received {
+    pub fn parse(address: IpAddr, epoch: u64, message: &v1::HandOver) -> Received {
+        let connections: Vec<_> = message.connections.iter().filter_map(|it| parse_connection(address, it)).collect();
+        let is_whole = connections.len() == message.connections.len();
+
+        Received { epoch, connections, shared_block: if is_whole { message.shared_block() } else { 0 } }
+    }
+}
+
+/// It lasts for as long as this Node claims the IP. A block of 0 is none.
+#[derive(Default)]
+pub struct Continuity {
+    /// The connections that are not in the kernel: those of the previous Node, or this Node's own while it has no lease.
+    pending: Vec<Connection>,
+    /// The previous Node's shared ports, until the import.
+    offered_block: u32,
+    /// The shared ports of this Node's connections. They stay the same for as long as it has these.
+    kept_block: u32,
+}
+
+impl Continuity {
+    /// A Node that already hosts the IP has given out ports of the other half, and stays with that.
+    pub fn receive(&mut self, received: Received, is_hosted: bool) {
+        self.pending.extend(received.connections);
+        self.offered_block = if is_hosted { 0 } else { received.shared_block };
+    }
+
+    /// Keeps the connections that the data plane is about to remove for lack of a lease.
+    pub fn suspend(&mut self, connections: Vec<Connection>) {
+        self.pending.extend(connections);
+    }
+
+    /// The connections to import before the IP gets a packet. `None` if no import is due.
+    pub fn pending_import(&self) -> Option<&[Connection]> {
+        (!self.pending.is_empty() || self.offered_block != 0).then_some(&self.pending)
+    }
+
+    /// Whether to import a connection of a Pod whose route has this shared block.
+    pub fn may_import(&self, connection: &Connection, routed_block: u32) -> bool {
+        let port = connection.source.port();
+        let block = [self.offered_block, self.kept_block].into_iter().find(|it| *it != 0).unwrap_or(routed_block);
+
+        routed_block == 0 || !is_in_block(port, SHARED_BLOCK) || is_in_block(port, block)
+    }
+
+    /// `rejected` are the connections that the kernel has no room for. A port of a Pod's own block stays that Pod's.
+    ///
+    /// Returns the shared block that the Node must give up, with the connections that it has imported on it.
+    pub fn finish_import(&mut self, rejected: &[Connection]) -> Option<u32> {
+        let offered = Some(std::mem::take(&mut self.offered_block)).filter(|block| block / 2 == SHARED_BLOCK);
+        let block = offered.unwrap_or(self.kept_block);
+        let is_complete = !rejected.iter().any(|it| is_in_block(it.source.port(), block));
+
+        self.pending = Vec::new();
+        self.kept_block = if is_complete { block } else { 0 };
+        (!is_complete).then_some(block)
+    }
+
+    /// Call when the SNAT rules lack the IP, so that its connections are removed from the kernel.
+    pub fn forget_connections(&mut self) {
+        if self.pending_import().is_none() {
+            *self = Continuity::default();
+        }
+    }
+
+    /// As in `CarriedAddress.kept_shared_block`.
+    pub fn kept_block(&self) -> u32 {
+        self.kept_block
+    }
+
+    /// Records the block in the SNAT rules. Only the first counts.
+    pub fn record_used_block(&mut self, block: u32) {
+        if self.kept_block == 0 {
+            self.kept_block = block;
+        }
+    }
+
+    /// The hand-over of a released IP. A long one is cut at its end, so the connections that matter most come first.
+    pub fn into_hand_over(self, address: IpAddr, exported: &[Connection]) -> v1::HandOver {
+        let mut connections: Vec<_> = exported.iter().chain(&self.pending).map(to_tracked_connection).collect();
+        let is_shared =
+            |it: &v1::TrackedConnection| it.source_port.try_into().is_ok_and(|port| is_in_block(port, SHARED_BLOCK));
+        connections.sort_by_cached_key(|it| (!is_live(it), !is_shared(it)));
+
+        v1::HandOver { address: address.to_string(), connections, epoch: 0, shared_block: Some(self.kept_block) }
+    }
+}
+
+fn parse_connection(address: IpAddr, message: &v1::TrackedConnection) -> Option<Connection> {
+    let server = message.server.parse().ok()?;
+    Some(Connection {
+        protocol: message.protocol.try_into().ok()?,
+        client: message.pod.parse().ok()?,
+        original_destination: server,
+        source: SocketAddr::new(address, message.source_port.try_into().ok()?),
+        server,
+        timeout_seconds: message.timeout_seconds,
+        tcp_state: message.tcp_state.try_into().ok()?,
+    })
+}
+
+/// A connection as the next Egress Node will see it, which is after the DNAT of the Pod's Node.
+fn to_tracked_connection(connection: &Connection) -> v1::TrackedConnection {
+    v1::TrackedConnection {
+        protocol: connection.protocol.into(),
+        pod: connection.client.to_string(),
+        server: connection.server.to_string(),
+        source_port: connection.source.port().into(),
+        timeout_seconds: connection.timeout_seconds,
+        tcp_state: connection.tcp_state.into(),
+    }
+}
+
+#[test]
+fn shared_ports_are_kept_only_if_none_of_their_connections_is_lost() {
+    let address = IpAddr::from([192, 0, 2, 1]);
+    let connection = |port: u16, tcp_state| {
+        let end = SocketAddr::new(address, port);
+        Connection {
+            protocol: crate::netlink::conntrack::TCP,
+            client: end,
+            original_destination: end,
+            source: end,
+            server: end,
+            timeout_seconds: 9,
+            tcp_state,
+        }
+    };
+    let [closed, own, shared] = [connection(2_000, 7), connection(2_001, 3), connection(40_000, 3)];
+
+    let mut holder = Continuity::default();
+    holder.record_used_block(6);
+    holder.suspend(vec![shared]);
+    let message = holder.into_hand_over(address, &[closed, own]);
+
+    for (is_hosted, rejected, kept) in [(false, &[][..], 6), (false, &[own], 6), (false, &[shared], 0), (true, &[], 0)]
+    {
+        let mut next = Continuity::default();
+        next.receive(Received::parse(address, 1, &message), is_hosted);
+        assert_eq!(next.pending_import(), Some(&[shared, own, closed][..]));
+        assert_eq!([own, shared].map(|it| next.may_import(&it, 7)), [true, !is_hosted]);
+        assert!(next.may_import(&shared, 0), "a Pod that keeps its ports has no shared ones");
+
+        assert_eq!(next.finish_import(rejected), (rejected == [shared]).then_some(6));
+        assert_eq!((next.kept_block(), next.pending_import()), (kept, None));
+
+        next.forget_connections();
+        assert_eq!(next.kept_block(), 0);
+    }
+}

@@ -1,0 +1,312 @@
+//! The data plane: reconciles the kernel with the desired state.
+//!
+//! It runs on its own thread, so it never delays a heartbeat. However far it lags, it cannot make two Nodes answer for
+//! one IP, because only the session opens the fence.
+//!
+//! This file has the event loop, `schedule` decides when a pass is due, and `pass` has the steps of one.
+
+mod pass;
+mod schedule;
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::IpAddr;
+use std::ops::ControlFlow::{self, Break, Continue};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::time::{Duration, Instant};
+
+use holdfast_announce::Lan;
+use holdfast_api::v1;
+use holdfast_api::v1::traffic_report::Step;
+use tokio::sync::mpsc::UnboundedSender;
+use tracing::{debug, warn};
+
+use self::schedule::Schedule;
+use super::announce::Claim;
+use super::backlog::Backlog;
+use super::claims::Claims;
+use super::cold_start::ColdStart;
+use super::desired_state::DesiredState;
+use super::failpoints::Failpoints;
+use super::forwarder::Forwarder;
+use super::gateways::Gateways;
+use super::options::GatewayOptions;
+use super::ruleset::INET;
+use super::saved_routes::SavedRoutes;
+use super::state::State;
+use super::status::{DataPlaneStatus, OrderId, Reporter};
+use super::traffic::{Measurements, spawn_monitor};
+use crate::netlink::ip::Mac;
+use crate::netlink::network::Network;
+use crate::netlink::nft::KernelTable;
+use crate::netlink::socket::Netlink;
+
+pub enum Event {
+    Order(OrderId, Box<v1::NodeOrder>),
+    /// A host on the LAN has claimed an IP by ARP or NDP.
+    AddressClaimed(IpAddr, Mac),
+    /// The lease has expired, or is valid again.
+    Leased(bool),
+    /// The leader's lease duration.
+    LeaseLength(Duration),
+    /// The kernel's state or a BGP session has changed.
+    KernelChanged,
+    Measured(Box<Measurements>),
+    Stop,
+}
+
+/// The data plane's channels to other threads.
+pub struct Channels {
+    pub statuses: UnboundedSender<DataPlaneStatus>,
+    /// The sender of its own events.
+    pub events: std::sync::mpsc::Sender<Event>,
+}
+
+pub struct DataPlane {
+    node: String,
+    options: GatewayOptions,
+    state: Arc<State>,
+    failpoints: Failpoints,
+    reporter: Reporter,
+    schedule: Schedule,
+    last_error: Option<String>,
+
+    route: Netlink,
+    netfilter: Netlink,
+    lan: Lan,
+
+    backlog: Backlog,
+    /// The last order received, and the last one dequeued from the backlog.
+    received: OrderId,
+    dequeued: OrderId,
+    orders: DesiredState,
+    is_leased: bool,
+    /// Whether the kernel has reached the desired state. Any change by a later pass is then a repair.
+    is_settled: bool,
+    /// Whether the last pass got as far as writing the rules.
+    has_rules: bool,
+    last_flush: Option<Instant>,
+
+    network: Network,
+    claims: Claims,
+    gateways: Gateways,
+    dead_links: BTreeSet<u32>,
+    cold_start: ColdStart,
+    saved_routes: SavedRoutes,
+    /// `None` if the agent only hosts IPs.
+    forwarder: Option<Forwarder>,
+}
+
+impl DataPlane {
+    /// Reads and reports the previous agent's state, and changes nothing.
+    pub fn open(
+        node: String,
+        options: GatewayOptions,
+        state: Arc<State>,
+        run_dir: &Path,
+        cold_start: ColdStart,
+        mut claims: Claims,
+        Channels { statuses, events }: Channels,
+    ) -> io::Result<DataPlane> {
+        let route = Netlink::open_route()?;
+        let netfilter = Netlink::open_netfilter()?;
+        let network = Network::read(&route)?;
+        let inherited = KernelTable::read(&netfilter, INET)?;
+
+        let mut forwarder = None;
+        if options.forwards() {
+            let measured = move |it| drop(events.send(Event::Measured(Box::new(it))));
+            let monitor = spawn_monitor(node.clone(), state.clone(), measured)?;
+            forwarder = Some(Forwarder::new(state.clone(), monitor, &inherited));
+        }
+        state.readings().only_hosts_ips = forwarder.is_none();
+
+        // The saved routes describe the previous agent's tables, and mean nothing without them.
+        let saved_routes = SavedRoutes::new(run_dir);
+        if !inherited.is_empty() {
+            state.readings().has_inherited = true;
+            let routes = saved_routes.load();
+            claims.inherit_shared_ports(&routes);
+            state.readings().routes = routes;
+        }
+
+        let mut reporter = Reporter::new(statuses, state.clone());
+        reporter.send_status(&claims, &network, Vec::new());
+        Ok(DataPlane {
+            node,
+            options,
+            state,
+            failpoints: Failpoints(Some(run_dir.to_owned())),
+            reporter,
+            schedule: Schedule::new(Instant::now()),
+            last_error: None,
+            route,
+            netfilter,
+            lan: Lan::open()?,
+            backlog: Backlog::default(),
+            received: OrderId::default(),
+            dequeued: OrderId::default(),
+            orders: DesiredState::default(),
+            is_leased: true,
+            is_settled: false,
+            has_rules: false,
+            last_flush: None,
+            network,
+            claims,
+            gateways: Gateways::default(),
+            dead_links: BTreeSet::new(),
+            cold_start,
+            saved_routes,
+            forwarder,
+        })
+    }
+
+    pub fn run(mut self, events: &Receiver<Event>) {
+        while self.run_turn(events).is_continue() {}
+    }
+
+    /// Waits for an event or a timer, and does all that is due.
+    fn run_turn(&mut self, events: &Receiver<Event>) -> ControlFlow<()> {
+        let due = self.next_deadline(Instant::now());
+        let first = match events.recv_timeout(due.saturating_duration_since(Instant::now())) {
+            Err(RecvTimeoutError::Disconnected) => return Break(()),
+            first => first.ok(),
+        };
+
+        let now = Instant::now();
+        let silent_gateways = self.gateways.unreachable();
+        let mut has_news = now >= due;
+        for event in first.into_iter().chain(events.try_iter()) {
+            has_news |= self.handle_event(event, now)?;
+        }
+
+        self.dequeue_orders(now);
+        self.send_probes(now);
+
+        if now >= self.schedule.due || silent_gateways != self.gateways.unreachable() {
+            self.run_pass(now);
+            has_news = true;
+        }
+        if has_news {
+            self.reporter.send_status(&self.claims, &self.network, Vec::new());
+        }
+        Continue(())
+    }
+
+    fn next_deadline(&self, now: Instant) -> Instant {
+        let timers = [self.backlog.next_deadline(&self.orders, now), self.gateways.next_deadline(now)];
+        let frames = self.claims.all.values().map(Claim::next_deadline);
+        frames.chain(timers).flatten().fold(self.schedule.due, Instant::min)
+    }
+
+    /// The kernel no longer has the desired state.
+    fn request_update(&mut self, now: Instant) {
+        self.is_settled = false;
+        self.schedule.advance_to(now);
+    }
+
+    /// Continues with whether the status may have changed.
+    fn handle_event(&mut self, event: Event, now: Instant) -> ControlFlow<(), bool> {
+        match event {
+            Event::Order(id, mut order) => {
+                if let Some(config) = order.bgp.take() {
+                    self.claims.advertiser.configure(config);
+                    self.request_update(now);
+                }
+                self.backlog.push(*order, &self.orders, now);
+                self.received = id;
+            }
+            Event::AddressClaimed(address, mac) => return Continue(self.handle_address_claim(address, mac, now)),
+            Event::Leased(is_leased) => {
+                self.is_leased = is_leased;
+                self.request_update(now);
+            }
+            Event::LeaseLength(lease) => self.claims.set_lease_duration(lease),
+            Event::KernelChanged => self.schedule.record_notification(now),
+            Event::Measured(measured) => {
+                self.handle_measurements(*measured, now);
+                return Continue(true);
+            }
+            Event::Stop => return Break(()),
+        }
+        Continue(false)
+    }
+
+    /// Returns whether another host has claimed one of this Node's addresses.
+    fn handle_address_claim(&mut self, address: IpAddr, mac: Mac, now: Instant) -> bool {
+        self.gateways.handle_reply(address);
+
+        let is_foreign = || self.network.links.values().all(|link| link.mac != Some(mac));
+        let Some(claim) = self.claims.all.get_mut(&address).filter(|_| is_foreign()) else { return false };
+        if claim.handle_conflict(mac, now) {
+            warn!(%address, mac = claim.find_duplicate(now), "another host claims an egress IP of this Node");
+            // The pass adds the warning to the Node's health.
+            self.schedule.advance_to(now);
+        }
+        self.state.duplicates.inc();
+        true
+    }
+
+    fn handle_measurements(&mut self, measured: Measurements, now: Instant) {
+        let Measurements { report, full_blocks, contested_routers } = measured;
+        self.claims.advertiser.yield_routers(contested_routers);
+        if self.forwarder.as_mut().is_some_and(|it| it.set_full_blocks(full_blocks)) {
+            self.request_update(now);
+        }
+
+        // A router that has missed the announcements sends the replies elsewhere.
+        let before = self.reporter.next.report.traffic.as_ref().map(list_unanswered).unwrap_or_default();
+        for (address, ..) in list_unanswered(&report).difference(&before) {
+            if let Some(claim) = self.claims.all.get_mut(address).filter(|it| it.is_hosted() && it.interface.is_some())
+            {
+                debug!(%address, "announcing an egress IP again, because its connections get no answer");
+                claim.start_announcing();
+            }
+        }
+        self.reporter.next.report.traffic = Some(report);
+    }
+
+    fn dequeue_orders(&mut self, now: Instant) {
+        if self.backlog.next_deadline(&self.orders, now).is_some_and(|due| due <= now) {
+            self.backlog.apply(&mut self.orders, now);
+            self.dequeued = self.received;
+            self.request_update(now);
+        }
+    }
+
+    fn send_probes(&mut self, now: Instant) {
+        self.gateways.send_probes(&self.lan, now);
+
+        // All replies up to now have been handled, so a claim that is clear now had no conflict.
+        if self.is_leased && self.claims.send_frames(&self.lan, now, |_| true) {
+            self.failpoints.stop_if_set("probed");
+            self.request_update(now);
+        }
+    }
+
+    fn run_pass(&mut self, now: Instant) {
+        self.has_rules = false;
+        let error = self.reconcile().err().map(|error| error.to_string());
+        if let Some(error) = error.as_ref().filter(|_| error != self.last_error) {
+            warn!(error, "failed to program the data plane");
+        }
+
+        let is_broken = self.schedule.record_pass(now, now.elapsed(), error.is_some());
+        if let Some(due) = self.claims.advertiser.next_deadline(now) {
+            self.schedule.advance_to(due);
+        }
+
+        let report = &mut self.reporter.next.report;
+        report.trouble = error.clone().filter(|_| is_broken).unwrap_or_default();
+        report.lacks_rules = is_broken && !self.has_rules;
+        self.last_error = error;
+    }
+}
+
+/// The paths whose connections get no answer, each with its Pods' Node and its step.
+fn list_unanswered(report: &v1::TrafficReport) -> BTreeSet<(IpAddr, &str, Step)> {
+    let unanswered = report.stalls.iter().filter(|it| it.step() != Step::Sent);
+    unanswered.filter_map(|it| Some((it.address.parse().ok()?, it.pod_node.as_str(), it.step()))).collect()
+}

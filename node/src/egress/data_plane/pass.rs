@@ -1,0 +1,324 @@
+//! One pass of the data plane. Its steps are ordered so that an IP gets no packet before its conntrack entries and its
+//! SNAT rules exist.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use tracing::info;
+
+use super::DataPlane;
+use crate::egress::announce::{Claim, Phase};
+use crate::egress::checks::{self, Settings};
+use crate::egress::desired_state::DesiredState;
+use crate::egress::forwarder::Forwarder;
+use crate::egress::options::GatewayOptions;
+use crate::egress::plan::Plan;
+use crate::egress::routing::Routing;
+use crate::egress::tables;
+use crate::netlink::bridge_ports;
+use crate::netlink::conntrack::Connection;
+use crate::netlink::network::Network;
+use crate::netlink::nft::Count;
+
+/// How long the Node warns after its rules were deleted.
+const FLUSH_WARNING_DURATION: Duration = Duration::from_mins(1);
+const FLUSH_MESSAGE: &str = "another program has deleted the agent's nftables rules, as `nft flush ruleset` does: egress \
+                       traffic was lost or had the wrong source until the agent restored them";
+
+impl DataPlane {
+    pub(super) fn reconcile(&mut self) -> io::Result<()> {
+        self.state.readings().updating_since = (!self.is_settled).then(Instant::now);
+
+        // A plan borrows these two and a copy of the network, while the steps change everything else.
+        let mut orders = std::mem::take(&mut self.orders);
+        let options = self.options.clone();
+        let result = self.run_steps(&options, &mut orders);
+        self.orders = orders;
+
+        self.state.readings().updating_since = None;
+        result
+    }
+
+    fn run_steps(&mut self, options: &GatewayOptions, orders: &mut DesiredState) -> io::Result<()> {
+        self.release_unassigned(orders)?;
+        self.suspend_without_lease(orders)?;
+        self.read_network(orders)?;
+
+        if orders.has_routes { self.apply_desired_state(options, orders) } else { self.keep_inherited_state() }
+    }
+
+    /// Releases the unassigned IPs, and reports that at once, because another Node waits for it.
+    fn release_unassigned(&mut self, orders: &DesiredState) -> io::Result<()> {
+        let began = Instant::now();
+        self.claims.follow_epochs(orders);
+        let is_withdrawn = |address: IpAddr, claim: &Claim| orders.has_withdrawn(address, claim.epoch);
+        let released: BTreeSet<_> =
+            self.claims.list_leased().filter(|(ip, it)| is_withdrawn(*ip, it)).map(|(ip, _)| ip).collect();
+
+        // An IP whose export fails is released all the same, and its next Node gets no connections.
+        let exported = self.export_connections(&released, orders);
+        let mut ended: BTreeMap<_, _> = self.claims.all.extract_if(.., |ip, it| is_withdrawn(*ip, it)).collect();
+        if released.is_empty() {
+            return Ok(());
+        }
+
+        let hand_overs = exported?.into_iter().filter_map(|(address, connections)| {
+            Some(ended.remove(&address)?.continuity.into_hand_over(address, &connections))
+        });
+        let hand_overs: Vec<_> = hand_overs.collect();
+        let connections: usize = hand_overs.iter().map(|it| it.connections.len()).sum();
+
+        self.failpoints.stop_if_set("released");
+        self.reporter.send_status(&self.claims, &self.network, hand_overs);
+        info!(addresses = ?released, connections, took_ms = began.elapsed().as_millis(), "released egress IPs");
+        Ok(())
+    }
+
+    /// Without a lease the Node keeps neither addresses nor SNAT, so that it stays silent even if the fence is flushed.
+    /// It hands its connections over to itself.
+    fn suspend_without_lease(&mut self, orders: &DesiredState) -> io::Result<()> {
+        if self.is_leased || self.claims.is_suspended {
+            return Ok(());
+        }
+
+        // This does not wait for a transaction.
+        self.claims.all.values_mut().for_each(|claim| claim.interface = None);
+        self.claims.reconcile_addresses(&self.route, &Network::read(&self.route)?, &BTreeSet::new())?;
+
+        let hosted = self.claims.list_leased().map(|(address, _)| address).collect();
+        for (address, connections) in self.export_connections(&hosted, orders)? {
+            self.claims.all.entry(address).and_modify(|claim| claim.continuity.suspend(connections));
+        }
+        self.claims.is_suspended = true;
+        Ok(())
+    }
+
+    fn export_connections(
+        &self,
+        addresses: &BTreeSet<IpAddr>,
+        orders: &DesiredState,
+    ) -> io::Result<BTreeMap<IpAddr, Vec<Connection>>> {
+        match &self.forwarder {
+            Some(it) if !addresses.is_empty() => it.export_connections(&self.netfilter, &self.node, orders, addresses),
+            _ => Ok(BTreeMap::new()),
+        }
+    }
+
+    fn read_network(&mut self, orders: &DesiredState) -> io::Result<()> {
+        let mut network = Network::read(&self.route)?;
+        let nodes = orders.nodes.values().flatten().copied().collect();
+        network.outward_veths = bridge_ports::find_outward_veths(&self.route, &network, &nodes)?;
+
+        // A bridge forgets what it has learnt when a port loses carrier.
+        let is_port = |link: &&u32| network.links.get(link).is_some_and(|it| it.master.is_some());
+        network.outward_veths.extend(self.network.outward_veths.iter().filter(is_port));
+        self.network = network;
+        Ok(())
+    }
+
+    /// Keeps the previous agent's tables until a leader has listed the Pods, unless the fence was removed.
+    fn keep_inherited_state(&mut self) -> io::Result<()> {
+        if tables::read_fence_checks(&self.netfilter)?.is_empty() {
+            self.claims.all.clear();
+        }
+
+        let kept = if self.is_leased { self.claims.inherited() } else { BTreeSet::new() };
+        self.claims.reconcile_addresses(&self.route, &self.network, &kept)?;
+        self.claims.is_suspended &= !self.is_leased;
+
+        match self.forwarder {
+            Some(_) => self.cold_start.restore_tables(&self.netfilter, &self.options, &self.network, &self.state),
+            None => Ok(()),
+        }
+    }
+
+    fn apply_desired_state(&mut self, options: &GatewayOptions, orders: &mut DesiredState) -> io::Result<()> {
+        self.cold_start.save_checkpoint(orders);
+
+        let mut routing = self.program_routes(orders)?;
+        let mtu = routing.tunnel.as_ref().and_then(|it| it.as_ref().ok()).copied();
+        let links = self.check_links(&routing, orders);
+
+        let exits = std::mem::take(&mut routing.exits);
+        let exits = self.claims.claim_assigned(orders, &self.network, exits, self.is_leased);
+        self.claims.send_frames(&self.lan, Instant::now(), |claim| claim.phase == Claim::PROBING);
+        let taken = self.list_cleared();
+
+        let network = self.network.clone();
+        let mut plan = Plan::new(&self.node, options, orders, &network, exits);
+        self.import_connections(&mut plan, &taken)?;
+        self.write_tables(&plan, mtu)?;
+        self.stop_at_failpoint("mapped", &taken);
+
+        // Such an address stays fenced until the pass after its removal.
+        let has_leftovers = plan.held_ips().any(|address| !plan.exits.contains_key(&address));
+        if has_leftovers {
+            self.failpoints.stop_if_set("unmapped");
+        }
+        self.install_addresses(&plan, &taken)?;
+
+        if let Some(forwarder) = &mut self.forwarder {
+            forwarder.sweep_connections(&self.netfilter, &plan, mtu)?;
+        }
+        if !self.is_settled {
+            self.record_plan(&plan);
+        }
+        self.is_settled = !has_leftovers;
+
+        if let Some(forwarder) = &mut self.forwarder {
+            forwarder.renew_holds(&self.netfilter, &plan)?;
+        }
+        self.check_health(&plan, &routing)?;
+        self.read_counters(&plan).and(routing.tunnel.transpose()).and(links)
+    }
+
+    fn program_routes(&mut self, orders: &DesiredState) -> io::Result<Routing> {
+        let changes = self.route.changes();
+        let link = self.claims.advertiser.link_name();
+        let forwards = self.forwarder.is_some();
+
+        let routing = self.state.time_step("routes", || {
+            Routing::reconcile(&self.route, &mut self.network, &self.node, &self.options, link, orders, forwards)
+        })?;
+        self.record_repair_if("routes", self.route.changes() != changes);
+        Ok(routing)
+    }
+
+    /// Fails while the link of an IP has no carrier, even after the IP has moved, so that the IP does not return.
+    fn check_links(&mut self, routing: &Routing, orders: &DesiredState) -> io::Result<()> {
+        let pooled = routing.exits.iter().filter(|(address, _)| orders.assignments[*address].epoch != 0);
+        self.dead_links.extend(pooled.filter_map(|(_, exit)| Some(exit.as_ref().ok()?.link)));
+
+        let network = &self.network;
+        self.dead_links.retain(|link| network.links.contains_key(link) && !network.has_carrier(*link));
+        let dead = self.dead_links.first().map(|link| &network.links[link].name);
+        dead.map_or(Ok(()), |name| Err(io::Error::other(format!("the interface {name} is down: it has no carrier"))))
+    }
+
+    /// The IPs that this pass begins to host.
+    fn list_cleared(&self) -> Vec<IpAddr> {
+        let is_clear = |claim: &Claim| claim.phase == Phase::Clear && (self.is_leased || claim.epoch == 0);
+        self.claims.all.iter().filter(|(_, claim)| is_clear(claim)).map(|(address, _)| *address).collect()
+    }
+
+    fn import_connections(&mut self, plan: &mut Plan, taken: &[IpAddr]) -> io::Result<()> {
+        let Some(forwarder) = &self.forwarder else { return Ok(()) };
+
+        if forwarder.import_connections(&self.netfilter, plan, &mut self.claims)? {
+            self.stop_at_failpoint("imported", taken);
+        }
+        forwarder.choose_ports(plan, &mut self.claims);
+        Ok(())
+    }
+
+    fn write_tables(&mut self, plan: &Plan, mtu: Option<u32>) -> io::Result<()> {
+        let changes = self.netfilter.changes();
+        let was_missing = match &mut self.forwarder {
+            Some(forwarder) => forwarder.write_tables(&self.netfilter, plan, mtu)?,
+            None => self.state.time_step("tables", || tables::write_fence_only(&self.netfilter, plan))?,
+        };
+        let has_written = self.netfilter.changes() != changes;
+
+        // A flush also ends the lease, which clears `is_settled`.
+        if (self.is_settled && has_written) || (was_missing && self.state.pods.borrow().is_some()) {
+            self.state.record_repair("tables");
+            self.forwarder.iter_mut().for_each(Forwarder::request_full_sweep);
+            self.last_flush = was_missing.then(Instant::now).or(self.last_flush);
+        }
+        if has_written {
+            self.backlog.record_transaction(Instant::now());
+        }
+        self.has_rules = true;
+        Ok(())
+    }
+
+    /// Adds the addresses to their interfaces, and announces those that are `taken` in this pass.
+    fn install_addresses(&mut self, plan: &Plan, taken: &[IpAddr]) -> io::Result<()> {
+        let pooled = plan.leased_ips().map(|it| (it, plan.exits[&it].link)).collect();
+        let has_changed = self
+            .state
+            .time_step("addresses", || self.claims.reconcile_addresses(&self.route, plan.network, &pooled))?;
+        self.record_repair_if("addresses", has_changed);
+        self.stop_at_failpoint("addressed", taken);
+
+        // The kernel may have rejected an address, which blocks its claim.
+        let hosted = self.list_cleared();
+        for address in &hosted {
+            self.claims.all.entry(*address).and_modify(Claim::start_announcing);
+        }
+        self.claims.send_frames(&self.lan, Instant::now(), Claim::is_hosted);
+        self.claims.is_suspended &= !self.is_leased;
+        self.stop_at_failpoint("announced", taken);
+
+        if !hosted.is_empty() {
+            // The Nodes of the Pods wait for this to tickle them, so it does not wait for the sweep.
+            self.reporter.send_status(&self.claims, plan.network, Vec::new());
+            info!(addresses = ?hosted, "hosting egress IPs");
+        }
+        if let Some(forwarder) = &self.forwarder {
+            forwarder.measure(&self.netfilter, plan);
+        }
+        Ok(())
+    }
+
+    fn record_plan(&mut self, plan: &Plan) {
+        self.reporter.record_plan(plan, self.dequeued);
+
+        if self.forwarder.is_some() {
+            self.reporter.choose_peers(&self.node, plan);
+            let routes = self.state.readings().routes.clone();
+            self.saved_routes.save(routes);
+        }
+    }
+
+    fn check_health(&mut self, plan: &Plan, routing: &Routing) -> io::Result<()> {
+        self.gateways.choose_targets(&self.node, plan);
+        let tunnel_error = routing.tunnel.as_ref().and_then(|it| it.as_ref().err());
+        let settings = Settings {
+            sysctl: &checks::read_sysctl,
+            silent_gateways: &self.gateways.list_unconfirmed(),
+            advertising: self.claims.advertiser.status(Instant::now()),
+            forwarding: self
+                .forwarder
+                .is_some()
+                .then(|| Forwarder::read_settings(&self.netfilter, tunnel_error))
+                .transpose()?,
+            vlan_errors: &routing.vlan_errors,
+        };
+        self.state.readings().has_no_restart_helper = settings.advertising.has_no_restart_helper;
+
+        let health = self.reporter.next.report.health.insert(plan.check_health(&self.node, &settings));
+        health.gateway_faults = self.gateways.describe_faults();
+        health.warnings.extend(self.claims.describe_duplicates(Instant::now()));
+        if self.last_flush.is_some_and(|at| at.elapsed() < FLUSH_WARNING_DURATION) {
+            health.warnings.push(FLUSH_MESSAGE.to_owned());
+        }
+        Ok(())
+    }
+
+    fn read_counters(&self, plan: &Plan) -> io::Result<()> {
+        if self.forwarder.is_some() {
+            return tables::read_counters(&self.netfilter, plan, &self.state);
+        }
+
+        // Cilium's traffic passes no counter of ours.
+        let hosted = plan.exits.keys().map(|it| (*it, (plan.orders.assignments[it].egress.clone(), Count::default())));
+        self.state.readings().sent = hosted.collect();
+        Ok(())
+    }
+
+    /// A change to a kernel that had the desired state undoes that of another program.
+    fn record_repair_if(&self, what: &'static str, has_changed: bool) {
+        if self.is_settled && has_changed {
+            self.state.record_repair(what);
+        }
+    }
+
+    fn stop_at_failpoint(&self, step: &str, taken: &[IpAddr]) {
+        if !taken.is_empty() {
+            self.failpoints.stop_if_set(step);
+        }
+    }
+}

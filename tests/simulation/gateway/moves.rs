@@ -1,0 +1,168 @@
+//! Planned moves of an IP that has connections on shared ports. The checker finds any that reaches another Pod.
+
+use crate::api::egress_ip;
+use crate::machine::{NodeFault, Release};
+use crate::network::Stream;
+use crate::scenarios::start;
+use crate::world::World;
+
+const HOLDER: usize = 2;
+const NEXT: usize = 0;
+
+/// Returns the cluster, and the shared ports of its first IP.
+fn start_with_connections(nodes: usize) -> (World, u32) {
+    let mut world = start(nodes, Release::Current);
+    let usage = world.checker.ports.get_mut(&egress_ip(0)).expect("it has connections");
+    usage.broken = 0;
+
+    let block = usage.shared_block();
+    (world, block)
+}
+
+impl World {
+    /// Returns whether connections broke, and the shared ports afterwards.
+    #[track_caller]
+    fn finish_move(&mut self, next: usize, millis: u64) -> (bool, u32) {
+        self.expect_within(millis, "the move", |it| it.find_host(0) == Some(next));
+        self.run_for(1_000);
+
+        let usage = &self.checker.ports[&egress_ip(0)];
+        (usage.broken > 0, usage.shared_block())
+    }
+
+    fn is_passing(&self, node: usize) -> bool {
+        self.machines[node].passing_ips().contains(&egress_ip(0))
+    }
+
+    /// Begins a move, and returns once the holder has closed its fence. Its data plane resumes after `stall`.
+    fn begin_slow_move(&mut self, stall: u64) {
+        self.add_fault(HOLDER, NodeFault::StalledDataPlane, stall);
+        assert!(self.pin_ip(0, NEXT));
+        self.expect_within(600, "the release", |it| !it.is_passing(HOLDER));
+    }
+}
+
+#[test]
+fn a_move_keeps_the_connections_and_the_shared_ports() {
+    let (mut world, block) = start_with_connections(3);
+    world.pin_ip(0, NEXT);
+
+    assert_eq!(world.finish_move(NEXT, 1_000), (false, block));
+}
+
+#[test]
+fn a_hand_over_outlasts_a_broken_stream_at_either_end() {
+    for (node, fault) in [(NEXT, NodeFault::CutFromLeader), (HOLDER, NodeFault::CutToLeader)] {
+        let (mut world, block) = start_with_connections(3);
+        world.begin_slow_move(900);
+
+        world.add_fault(node, fault, 1_500);
+        world.run_for(1_200);
+        world.network.streams.values_mut().filter(|it| it.machine == node).for_each(Stream::break_off);
+
+        assert_eq!(world.finish_move(NEXT, 4_000), (false, block), "{fault:?}");
+    }
+}
+
+#[test]
+fn a_hand_over_outlasts_its_leader() {
+    for delay in (0..1_200).step_by(60) {
+        let (mut world, block) = start_with_connections(3);
+        world.begin_slow_move(900);
+
+        world.run_for(delay);
+        world.change_leader();
+
+        assert_eq!(world.finish_move(NEXT, 5_000), (false, block), "after {delay} ms");
+    }
+}
+
+#[test]
+fn after_a_partial_hand_over_the_next_node_uses_the_other_shared_ports() {
+    let causes: [fn(&mut World); 2] =
+        [|it| it.machines[HOLDER].hand_over_max = Some(1), |it| it.add_fault(NEXT, NodeFault::ConntrackFull, 10_000)];
+    for cause in causes {
+        let (mut world, block) = start_with_connections(3);
+        cause(&mut world);
+        world.change_leader();
+        world.run_for(5_000);
+
+        world.pin_ip(0, NEXT);
+        world.expect_within(1_000, "the move", |it| it.is_passing(NEXT));
+        world.machines[NEXT].faults.clear();
+        assert_eq!(world.finish_move(NEXT, 1_000), (true, block ^ 1));
+
+        // The next failover returns to the first ports.
+        world.cut_power(NEXT, 60_000);
+        world.expect_within(6_000, "a failover", World::hosts_all_ips);
+    }
+}
+
+#[test]
+fn a_holder_of_the_last_release_hands_its_connections_over() {
+    let (mut world, block) = start_with_connections(3);
+    world.machines[HOLDER].release = Release::Third;
+    world.machines[HOLDER].terminate_agent(true, &mut world.network);
+    world.run_for(8_000);
+
+    world.pin_ip(0, NEXT);
+    assert_eq!(world.finish_move(NEXT, 1_000), (false, block));
+}
+
+#[test]
+fn a_slow_release_costs_no_lease_and_within_its_limit_no_connection() {
+    for (stall, is_lost) in [(4_000, false), (9_000, false), (60_000, true)] {
+        let (mut world, block) = start_with_connections(3);
+        world.checker.healthy = (0..3).collect();
+
+        world.begin_slow_move(stall);
+        world.expect_within(stall.min(10_500) + 1_000, "the move", |it| it.is_passing(NEXT));
+        world.machines[HOLDER].faults.clear();
+
+        assert_eq!(world.finish_move(NEXT, 1_000), (is_lost, block ^ u32::from(is_lost)), "{stall} ms");
+        assert_eq!(world.find_host(1), Some(HOLDER));
+    }
+}
+
+#[test]
+fn the_late_report_of_a_release_still_counts() {
+    let (mut world, _) = start_with_connections(3);
+    world.machines[HOLDER].tamper = Some(|report| report.carried.iter_mut().for_each(|it| it.is_released = false));
+    world.checker.healthy = (0..3).collect();
+
+    world.begin_slow_move(4_200);
+
+    assert!(!world.finish_move(NEXT, 5_000).0);
+    world.run_for(10_000);
+    assert_eq!(world.find_host(1), Some(HOLDER));
+}
+
+#[test]
+fn an_ip_stays_on_its_holder_until_the_next_node_answers() {
+    for (nodes, next) in [(3, 0), (40, 38)] {
+        let (mut world, block) = start_with_connections(nodes);
+        world.add_fault(next, NodeFault::Paused, 2_000);
+        world.pin_ip(0, next);
+
+        for _ in 0..15 {
+            world.run_for(1);
+            assert_eq!(world.find_host(0), Some(nodes - 1));
+        }
+        assert_eq!(world.finish_move(next, 3_000), (false, block));
+    }
+}
+
+#[test]
+fn a_move_that_comes_back_interrupts_nothing() {
+    let (mut world, block) = start_with_connections(3);
+    world.cut_power(NEXT, 60_000);
+    world.pin_ip(0, NEXT);
+    world.run_for(1_000);
+
+    world.pin_ip(0, HOLDER);
+    for _ in 0..50 {
+        world.run_for(1);
+        assert_eq!(world.find_host(0), Some(HOLDER));
+    }
+    assert_eq!(world.finish_move(HOLDER, 0), (false, block));
+}

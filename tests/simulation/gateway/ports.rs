@@ -1,0 +1,70 @@
+//! Opens connections on shared ports, and checks that no Pod gets a port for which the server still has another Pod.
+//!
+//! An IP has two sets of shared ports. So the port of a broken connection may return to use with the next change of
+//! host that loses connections or switches the set, and no sooner.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use crate::machine::Machine;
+
+/// How many connections each host of an IP gets.
+const CONNECTIONS_PER_HOST: usize = 2;
+
+/// The server's view of one egress IP.
+#[derive(Default)]
+pub struct PortUsage {
+    connections: Vec<Connection>,
+    /// The Node that last passed the IP, and its shared ports.
+    host: String,
+    block: u32,
+    opened: u32,
+    /// The connections that a host has lacked.
+    pub broken: usize,
+}
+
+struct Connection {
+    source: SocketAddr,
+    pod: IpAddr,
+    is_broken: bool,
+    failovers: u8,
+}
+
+impl PortUsage {
+    /// Call whenever the machine passes the IP. Returns a violation.
+    pub fn use_host(&mut self, machine: &Machine, ip: IpAddr) -> Option<String> {
+        let conntrack = &machine.boot.conntrack;
+        let block = conntrack.shared_block(ip).filter(|block| *block != 0)?;
+
+        let broken_before = self.broken;
+        for it in
+            self.connections.iter_mut().filter(|it| !it.is_broken && conntrack.find_pod(it.source) != Some(it.pod))
+        {
+            it.is_broken = true;
+            self.broken += 1;
+        }
+        if self.broken > broken_before || block != self.block {
+            self.connections.iter_mut().filter(|it| it.is_broken).for_each(|it| it.failovers += 1);
+            self.connections.retain(|it| it.failovers < 2);
+        } else if self.host == *machine.name {
+            return None;
+        }
+
+        self.host = machine.name.to_string();
+        self.block = block;
+        (0..CONNECTIONS_PER_HOST).find_map(|_| self.open_connection(machine, ip))
+    }
+
+    fn open_connection(&mut self, machine: &Machine, ip: IpAddr) -> Option<String> {
+        self.opened += 1;
+        let pod = IpAddr::from(Ipv4Addr::from_bits(self.opened));
+        let source = machine.boot.conntrack.open_connection(pod, ip)?;
+
+        let is_taken = self.connections.iter().any(|it| it.source == source);
+        self.connections.push(Connection { source, pod, is_broken: false, failovers: 0 });
+        is_taken.then(|| format!("{} gives a Pod the replies to {source}, which are for another", machine.name))
+    }
+
+    pub fn shared_block(&self) -> u32 {
+        self.block
+    }
+}
