@@ -6,6 +6,7 @@ use holdfast_e2e::busy_loop::BusyLoop;
 use holdfast_e2e::harness::Kind;
 use holdfast_e2e::lab::Lab;
 use holdfast_e2e::lab::cilium::{Cilium, Verdict};
+use holdfast_e2e::lab::crowd::Crowd;
 use holdfast_e2e::lab::cut::Cut;
 use holdfast_e2e::lab::flows::Flows;
 use holdfast_e2e::lab::host::{Host, MAIN, NODES, SECOND, SELECTED, V4};
@@ -42,6 +43,27 @@ pub fn run(lab: &mut Lab, is_quick: bool) -> Vec<(String, String)> {
             format!("p50 {drain_median:.0?}, p99 {drain_high:.0?}"),
         ),
     ]
+}
+
+/// The same for drains of a Node with many connections. Their Pod's Node never hosts the IP.
+pub fn run_with_connections(lab: &mut Lab, is_quick: bool) -> Vec<(String, String)> {
+    let (connections, drains) = if is_quick { (1_000, 2) } else { (100_000, 3) };
+    lab.main_egress_on(2);
+    lab.replicas.holdfast("drain node1");
+    let crowd = Crowd::open(lab, Host::Pod(1, 'a'), connections);
+
+    let mut broken = 0;
+    let mut gaps = Vec::new();
+    for node in [2, 3, 4].into_iter().cycle().take(drains) {
+        gaps.push(drain(lab, node));
+        broken += crowd.count_broken();
+    }
+
+    assert_eq!(broken, 0, "flows broke");
+    gaps.sort_unstable();
+    let case =
+        format!("A drain with {connections} UDP flows: the gap until packets leave by the next Node ({drains} drains)");
+    vec![(case, format!("p50 {:.2?}, at worst {:.2?}; no flow broke", gaps[drains / 2], gaps[drains - 1]))]
 }
 
 /// The same for false failovers.

@@ -25,7 +25,7 @@ struct Options {
     #[arg(long)]
     quick: bool,
     /// Measure only this part
-    #[arg(long, value_parser = ["failover", "cilium", "load", "throughput"])]
+    #[arg(long, value_parser = ["failover", "connections", "cilium", "load", "throughput"])]
     only: Option<String>,
     /// Cargo passes this
     #[arg(long, hide = true)]
@@ -46,8 +46,9 @@ fn main() -> ExitCode {
 fn measure(options: &Options, directory: PathBuf) {
     let mut lab = Lab::start(directory);
     // The last part leaves its Egresses behind.
-    let parts: [(&str, Part); 4] = [
+    let parts: [(&str, Part); 5] = [
         ("failover", failover::run),
+        ("connections", failover::run_with_connections),
         ("cilium", failover::run_with_cilium),
         ("load", failover::run_under_load),
         ("throughput", throughput::run),

@@ -54,7 +54,7 @@ enum Task {
     Registry(TestArgs),
     /// Test tier: the Raft simulation's scenarios and many seeds, and more cases against the ledger's model
     Simulation {
-        /// How many seeds to run, from `HOLDFAST_SEED` on
+        /// How many seeds to run, from `HOLDFAST_SEED` on. The gateway runs ten times as many
         #[arg(long, default_value_t = tiers::SEEDS)]
         seeds: u32,
         #[command(flatten)]
@@ -146,6 +146,7 @@ fn run() -> Result<()> {
         Task::Registry(it) => tiers::REGISTRY.run(sh, &it.args),
         Task::Simulation { seeds, test } => {
             sh.set_var("HOLDFAST_SCHEDULES", seeds.to_string());
+            sh.set_var("HOLDFAST_HISTORIES", sh.var("HOLDFAST_HISTORIES").unwrap_or_else(|_| (10 * seeds).to_string()));
             tiers::SIMULATION.run(sh, &test.args)
         }
         Task::Soak { tier, test } => soak(sh, tier.as_deref(), &test.args),

@@ -2,6 +2,7 @@
 
 pub mod agent;
 pub mod cilium;
+pub mod crowd;
 pub mod cut;
 pub mod flows;
 pub mod frame;

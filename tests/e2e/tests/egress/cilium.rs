@@ -138,10 +138,10 @@ pub fn policies_share_an_ip_until_none_names_it(lab: &mut Lab) {
         let listed = || lab.replicas.items("egress list").into_iter().map(|it| it["name"].clone()).collect::<Vec<_>>();
         until(&format!("the Egresses are {names:?}"), listed, |all| all == names);
     };
-    // With the manual's admission policy, a manifest leaves out the gateway.
+    // With the manual's admission policy, a manifest leaves out the gateway. This API server has only its beta version.
     let mut bare = policy("first", "six", None);
     bare["spec"].as_object_mut().expect("a map").remove("egressGateway");
-    assert!(!apply(lab, &bare.to_string()) && apply(lab, documented(2)));
+    assert!(!apply(lab, &bare.to_string()) && apply(lab, &documented(2).replace("k8s.io/v1\n", "k8s.io/v1beta1\n")));
     until("the admission policy is in effect", || apply(lab, &bare.to_string()), |is_accepted| *is_accepted);
     lab.control_plane
         .kubectl(&["wait", "--for=jsonpath={.spec.egressGateway.egressIP}", "--timeout=60s", "cegp/first"])
@@ -151,6 +151,9 @@ pub fn policies_share_an_ip_until_none_names_it(lab: &mut Lab) {
     let applied = lab.objects.get(Kind::CiliumPolicy, "first");
     assert!(apply(lab, &bare.to_string()));
     assert_eq!(lab.objects.get(Kind::CiliumPolicy, "first"), applied);
+    // A client-side apply removes the field in this way.
+    lab.objects.patch(Kind::CiliumPolicy, "first", &json!({"spec": {"egressGateway": null}}));
+    assert_eq!(lab.objects.get(Kind::CiliumPolicy, "first")["spec"], applied["spec"]);
     lab.control_plane.kubectl(&["delete", "mutatingadmissionpolicy,mutatingadmissionpolicybinding", "--all"]).expect(0);
 
     lab.objects.create(Kind::CiliumPolicy, &policy("second", "six", Some(address)));
@@ -205,4 +208,41 @@ pub fn policies_share_an_ip_until_none_names_it(lab: &mut Lab) {
     for policy in ["first", "second"] {
         assert_safe(&cilium, policy);
     }
+}
+
+pub fn no_ip_goes_to_an_unready_cilium_and_a_lapse_changes_the_policy(lab: &mut Lab) {
+    let cilium = Cilium::start(lab);
+    let address = MAIN[V4];
+    lab.replicas.holdfast("leader transfer");
+    start_agents_in_cilium_mode(lab);
+    let set_taints = |lab: &Lab, node: u8, taints: &Value| {
+        lab.objects.patch(Kind::Node, &format!("node{node}"), &json!({"spec": {"taints": taints}}));
+    };
+    let unready = json!([{"key": "node.cilium.io/agent-not-ready", "effect": "NoSchedule"}]);
+
+    (1..=3).for_each(|node| set_taints(lab, node, &unready));
+    let leader = lab.replicas.group.leader();
+    let count_excluded = || lab.replicas.log(leader).iter().filter(|it| it.contains("network is not ready")).count();
+    until("three Nodes are excluded", count_excluded, |it| *it >= 3);
+    lab.agent(4).expect_renewals(1);
+    lab.objects.create(Kind::CiliumPolicy, &policy("shop", "four", Some(address)));
+    assert_eq!(cilium.expect_gateway("shop", address, 0), 4);
+
+    // Cilium's restart moves nothing.
+    let placed = lab.replicas.placements();
+    set_taints(lab, 4, &unready);
+    NODES.into_iter().take(3).for_each(|node| set_taints(lab, node, &Value::Null));
+    lab.agent(4).expect_renewals(4);
+    set_taints(lab, 4, &Value::Null);
+
+    let generation = |lab: &Lab| lab.objects.get(Kind::CiliumPolicy, "shop")["metadata"]["resourceVersion"].take();
+    let before = generation(lab);
+    lab.replicas.kill_all();
+    until("the lease lapses", || Host::Node(4).egress_addresses(), Vec::is_empty);
+    lab.free_controller_lease();
+    lab.replicas.heal();
+
+    until("the policy changes", || generation(lab), |now| *now != before);
+    cilium.expect("shop", |it| it == Verdict::Snat(4, address));
+    assert_eq!(lab.replicas.placements(), placed);
 }

@@ -14,10 +14,12 @@ mod idle;
 mod leases;
 mod links;
 mod measurement;
+mod moves;
 mod neighbours;
 mod new_pods;
 mod operation;
 mod outages;
+mod parties;
 mod paths;
 mod ports;
 mod restore;
@@ -121,6 +123,7 @@ const FAILOVER: &[Case<Lab>] = &[
 const NETWORKS: &[Case<Lab>] = &[
     case!(measurement::the_step_at_which_connections_stop_is_reported),
     case!(measurement::one_connection_that_waits_is_enough),
+    case!(measurement::only_tcp_needs_an_answer_and_no_other_answer_counts_for_it),
     case!(measurement::the_manuals_iptables_rules_open_a_firewall_that_drops),
     case!(hosts::icmp_errors_of_the_egress_node_reach_every_pod),
     case!(hosts::a_bare_flush_resets_no_download),
@@ -134,6 +137,14 @@ const NETWORKS: &[Case<Lab>] = &[
     case!(ports::a_full_block_overflows_and_no_other_pod_gets_those_ports_after_a_failover),
     case!(ports::idle_neighbours_do_not_limit_a_pods_connections),
     case!(ports::exhaustion_names_the_pod),
+    case!(parties::selected_pods_reach_a_vip_on_their_egress_node),
+    case!(parties::a_host_port_on_that_vip_works_too),
+    case!(parties::a_duplicate_is_reported_with_its_mac_address),
+    case!(parties::a_router_that_misses_the_first_announcements_gets_more),
+    case!(parties::an_ip_leaves_a_node_that_alone_has_lost_its_gateway),
+    case!(moves::a_pod_on_its_egress_node_keeps_its_ports_when_its_agent_and_the_leader_restart),
+    case!(moves::the_logs_follow_a_move_and_are_silent_at_rest),
+    case!(cilium::no_ip_goes_to_an_unready_cilium_and_a_lapse_changes_the_policy),
     case!(cilium::policies_share_an_ip_until_none_names_it),
     case!(cilium::a_policy_names_only_the_node_that_hosts_its_ip),
 ];
@@ -143,6 +154,7 @@ const NETWORKS: &[Case<Lab>] = &[
 const TIMED: &[Case<Lab>] = &[
     case!(links::a_short_lease_fails_over_soon_and_empties_the_route_link),
     case!(routers::a_routers_graceful_restart_moves_nothing_and_without_a_helper_an_upgrade_does),
+    case!(moves::more_than_30000_connections_survive_each_kind_of_move),
 ];
 
 fn main() -> ExitCode {

@@ -1,14 +1,18 @@
 //! Faults that no check of the agent knows, and that only its counters of new connections show.
 
+use std::net::{TcpStream, UdpSocket};
 use std::time::{Duration, Instant};
 
+use holdfast_e2e::harness::Kind;
 use holdfast_e2e::lab::Lab;
 use holdfast_e2e::lab::host::Host::{self, Node, Outside, Pod, Router};
 use holdfast_e2e::lab::host::{V4, V6, of_pools};
 use holdfast_e2e::lab::metrics::metric;
+use holdfast_e2e::lab::objects::condition;
 use holdfast_e2e::lab::route::{PORT, Route};
 use holdfast_e2e::lab::ticker::Ticker;
 use holdfast_e2e::lab::wait::until;
+use serde_json::Value;
 
 /// The manual's promise.
 const DETECTION: Duration = Duration::from_secs(15);
@@ -19,7 +23,8 @@ type Fault = (Host, &'static str, &'static str);
 /// A Pod with an Egress of its own, its family and Egress Node, a fault, its reason, and the Node that it names.
 /// The last three need the reports of two Nodes, which takes longer.
 const PATHS: [(Host, usize, u8, Fault, &str, u8); 8] = [
-    (Pod(1, 'a'), V4, 2, (Node(2), "forward", "ip saddr POD drop"), "Dropped", 2),
+    // Node 2 forwards another Pod's connections, so its firewall may deny these on purpose.
+    (Pod(1, 'a'), V4, 2, (Node(2), "forward", "ip saddr POD drop"), "Filtered", 2),
     (Pod(3, 'a'), V6, 4, (Node(4), "forward", "ip6 saddr POD reject"), "Dropped", 4),
     (Pod(2, 'a'), V4, 3, (Router, "", "EGRESS via 10.88.1.1"), "Misdirected", 1),
     (Pod(2, 'b'), V6, 1, (Node(2), "forward", "ip6 saddr POD drop"), "Filtered", 2),
@@ -65,6 +70,7 @@ pub fn the_step_at_which_connections_stop_is_reported(lab: &mut Lab) {
         let message = lab.objects.expect_fault(&pod.to_string(), reason);
         println!("after {:.1?}, {reason}: {message}", began.elapsed());
         assert!(message.contains(&format!("Node node{blamed}")), "{message}");
+        assert!(message.contains(&format!("from Pod default/{pod} to ")), "{message}");
         let is_warning = matches!(reason, "Filtered" | "Unanswered");
         assert_eq!(lab.objects.assignment(&pod.to_string()).1["status"] == "True", is_warning, "{message}");
         for command in ["node list", "egress list", &format!("explain default/{pod}"), &format!("explain egress {pod}")]
@@ -73,7 +79,7 @@ pub fn the_step_at_which_connections_stop_is_reported(lab: &mut Lab) {
             assert!(printed.contains(&message), "{command} lacks {message:?}:\n{printed}");
         }
     }
-    assert_eq!(metric(&lab.replicas.metrics_of_leader(), "holdfast_gateway_traffic_faults", "Dropped"), Some(5));
+    assert_eq!(metric(&lab.replicas.metrics_of_leader(), "holdfast_gateway_traffic_faults", "Dropped"), Some(4));
     until("more arrive, and none leaves", || count_steps(lab), |it| it[0] > before[0] && it[1] == before[1]);
     until("node1 counts its drops", || lab.agent(1).count("egress_dropped_packets", "misdirected"), |it| *it > 0);
     assert_eq!(lab.replicas.placements(), placed);
@@ -129,4 +135,36 @@ pub fn the_manuals_iptables_rules_open_a_firewall_that_drops(lab: &mut Lab) {
         Route::new(pod, Outside, family).expect_source(of_pools(1)[family]);
     }
     lab.objects.expect_no_fault("walled");
+}
+
+pub fn only_tcp_needs_an_answer_and_no_other_answer_counts_for_it(lab: &mut Lab) {
+    // The Nodes remember for 30 s that the earlier cases' IPs were misdirected.
+    let [quiet, blocked] = [Pod(1, 'a'), Pod(3, 'a')];
+    for (number, pod) in [(11, quiet), (12, blocked)] {
+        lab.objects.create_egress(&pod.to_string(), &[pod], of_pools(number));
+        lab.replicas.move_to(&pod.to_string(), &of_pools(number), 2);
+        Route::new(pod, Outside, V4).expect_source(of_pools(number)[V4]);
+    }
+    lab.observer.watch_for(Duration::from_secs(2));
+
+    let began = jiff::Timestamp::now().as_second();
+    let rules = format!("udp dport 514 drop; ip saddr {} tcp dport 443 drop", of_pools(12)[V4]);
+    let table = format!("nft 'table inet wall {{ chain c {{ type filter hook input priority 0; {rules}; }}; }}'");
+    lab.change(Outside, &table, "nft delete table inet wall");
+    let _traffic = Ticker::start([quiet, blocked], |&mut [quiet, blocked]| {
+        let server = Outside.addresses()[V4];
+        quiet.enter(|| UdpSocket::bind("0.0.0.0:0")?.send_to(b"log", (server, 514))).expect("it has a route");
+        drop(Route::new(blocked, Outside, V4).udp(1));
+        drop(blocked.enter(|| TcpStream::connect_timeout(&(server, 443).into(), Duration::from_millis(200))));
+        Duration::from_millis(200)
+    });
+
+    let message = lab.objects.expect_fault("pod3a", "Unanswered");
+    assert!(message.contains("from Pod default/pod3a to 203.0.113.1:443"), "{message}");
+    let fault = condition(&lab.objects.get(Kind::Egress, "pod3a"), "TrafficPasses");
+    let since: jiff::Timestamp = fault["lastTransitionTime"].as_str().expect("a time").parse().expect("a time");
+    assert!(since.as_second() >= began, "{fault}");
+
+    lab.observer.watch_for(Duration::from_secs(4));
+    assert_eq!(condition(&lab.objects.get(Kind::Egress, "pod1a"), "TrafficPasses"), Value::Null);
 }

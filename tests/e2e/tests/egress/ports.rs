@@ -185,9 +185,9 @@ pub fn a_full_block_overflows_and_no_other_pod_gets_those_ports_after_a_failover
     add_idle_pods(lab);
     keep_udp_flows(lab);
     let servers = [V4, V6].map(bind_server);
-    // Each is just more than a block admits at once.
-    let mut cases: Vec<_> = PODS.iter().flat_map(|pod| [600..630, 10_000..10_300].map(|it| (*pod, V4, it))).collect();
-    cases.push((PODS[1], V6, 10_000..12_100));
+    let ranges = [(V4, 600..630), (V4, 10_000..11_000), (V6, 10_000..12_500)];
+    let cases: Vec<_> =
+        ranges.iter().flat_map(|(family, ports)| PODS.map(|pod| (pod, *family, ports.clone()))).collect();
     let send_all = || {
         let all = cases.iter().flat_map(|&(pod, ref family, ref ports)| {
             // A Node that gets the IP converts the connections of its own Pods just afterwards.
