@@ -170,9 +170,11 @@ impl Monitor {
         let last_forwarded = from_tunnel.filter_map(|(_, tracker)| tracker.last_sent()).max();
 
         let stalls = trackers.iter_mut().filter_map(|(path, tracker)| {
+            let last_answered = tracker.last_answered();
             let (step, misses) = tracker.find_stall(now)?;
-            // A firewall that forwards other connections from the tunnel denies these on purpose.
-            let is_denied = step == Step::Sent && last_forwarded > Some(misses.first);
+            // If other connections have passed the step meanwhile, a firewall denies these on purpose.
+            let last_passed = if step == Step::Sent { last_forwarded } else { last_answered };
+            let is_denied = last_passed > Some(misses.first);
 
             let (pod, destination) =
                 misses.example.map(|(pod, to)| (pod.to_string(), to.to_string())).unwrap_or_default();

@@ -41,8 +41,9 @@ pub struct PathTracker {
     counters: [u64; 6],
     /// For each of [`STEPS`].
     misses: [Option<Misses>; 3],
-    /// When a connection last left the Node.
+    /// When a connection last left the Node, and when one of any protocol was last answered.
     last_sent: Option<Instant>,
+    last_answered: Option<Instant>,
     /// A stall that only the previous agent has seen may last until this time.
     unknown_until: Option<Instant>,
 }
@@ -97,6 +98,7 @@ impl PathTracker {
         }
 
         self.last_sent = (sent_tcp + sent_other > 0).then_some(now).or(self.last_sent);
+        self.last_answered = (tcp + other > 0).then_some(now).or(self.last_answered);
         self.unknown_until.take_if(|until| tcp + other > 0 || now > *until);
         growth
     }
@@ -110,6 +112,10 @@ impl PathTracker {
 
     pub fn last_sent(&self) -> Option<Instant> {
         self.last_sent
+    }
+
+    pub fn last_answered(&self) -> Option<Instant> {
+        self.last_answered
     }
 
     pub fn is_known(&self) -> bool {

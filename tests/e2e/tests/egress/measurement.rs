@@ -154,7 +154,7 @@ pub fn only_tcp_needs_an_answer_and_no_other_answer_counts_for_it(lab: &mut Lab)
     let _traffic = Ticker::start([quiet, blocked], |&mut [quiet, blocked]| {
         let server = Outside.addresses()[V4];
         quiet.enter(|| UdpSocket::bind("0.0.0.0:0")?.send_to(b"log", (server, 514))).expect("it has a route");
-        drop(Route::new(blocked, Outside, V4).udp(1));
+        echo_datagram(blocked);
         drop(blocked.enter(|| TcpStream::connect_timeout(&(server, 443).into(), Duration::from_millis(200))));
         Duration::from_millis(200)
     });
@@ -165,6 +165,24 @@ pub fn only_tcp_needs_an_answer_and_no_other_answer_counts_for_it(lab: &mut Lab)
     let since: jiff::Timestamp = fault["lastTransitionTime"].as_str().expect("a time").parse().expect("a time");
     assert!(since.as_second() >= began, "{fault}");
 
-    lab.observer.watch_for(Duration::from_secs(4));
+    // Now the Egress Node denies the port. It sees UDP leave, and the Pod's Node sees TCP go unanswered.
+    let table = "nft 'table inet wall { chain c { type filter hook forward priority 0; tcp dport 443 drop; }; }'";
+    lab.agent(2).terminate();
+    lab.change(Node(2), table, "nft delete table inet wall");
+    lab.revive();
+    lab.observer.watch_for(2 * DETECTION - Duration::from_secs(5));
+
+    assert_eq!(lab.objects.assignment("pod3a").1["status"], "True");
     assert_eq!(condition(&lab.objects.get(Kind::Egress, "pod1a"), "TrafficPasses"), Value::Null);
+}
+
+/// One question and its answer on a new socket, as a resolver has them.
+fn echo_datagram(pod: Host) {
+    let Ok([client, server]) = Route::new(pod, Outside, V4).udp_sockets(0) else { return };
+    let exchange = || {
+        server.set_read_timeout(Some(Duration::from_millis(200)))?;
+        client.send_to(b"?", (Outside.addresses()[V4], server.local_addr()?.port()))?;
+        server.send_to(b"!", server.recv_from(&mut [0])?.1)
+    };
+    drop(exchange());
 }
