@@ -170,7 +170,7 @@ pub fn only_tcp_needs_an_answer_and_no_other_answer_counts_for_it(lab: &mut Lab)
     lab.agent(2).terminate();
     lab.change(Node(2), table, "nft delete table inet wall");
     lab.revive();
-    lab.observer.watch_for(2 * DETECTION - Duration::from_secs(5));
+    lab.observer.watch_for((2 * DETECTION).saturating_sub(Duration::from_secs(5)));
 
     assert_eq!(lab.objects.assignment("pod3a").1["status"], "True");
     assert_eq!(condition(&lab.objects.get(Kind::Egress, "pod1a"), "TrafficPasses"), Value::Null);
