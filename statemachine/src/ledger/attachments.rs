@@ -13,6 +13,7 @@ use crate::change::Event;
 use crate::holder::{Holder, PodRef};
 use crate::object::{PoolId, PoolKind, Source, StatefulSetId};
 use crate::outcome::{Outcome, Rejection};
+use crate::row::GrantRow;
 use crate::stamp::Stamp;
 use crate::{Family, Name};
 
@@ -44,6 +45,13 @@ fn in_use_rejection(address: IpAddr, by: &AttachmentId, row: &AttachmentRow) -> 
     Rejection::InUse { address, by: by.clone(), pod: row.pod.clone() }
 }
 
+/// The addresses among a Pod's direct grants that are for this interface, or with `None` for no particular one.
+fn addresses_for_interface(grants: &[(IpAddr, GrantRow)], interface: Option<&Name>) -> Vec<IpAddr> {
+    let is_for_interface =
+        |holder: &Holder| matches!(holder, Holder::Pod { pod, .. } if pod.interface.as_ref() == interface);
+    grants.iter().filter(|(_, row)| is_for_interface(&row.holder)).map(|(address, _)| *address).collect()
+}
+
 impl Ledger {
     /// R21.7 to R21.16
     pub(super) fn attach(&mut self, source: &Source, attach: &Attach) -> Result<Outcome, Rejection> {
@@ -58,25 +66,30 @@ impl Ledger {
         identity: Option<&Name>,
     ) -> Result<Vec<InterfaceAddress>, Rejection> {
         let addresses = self.allocate_for_attachment(source, attach, identity)?;
-        // A rejection rolls back the whole command.
-        addresses.iter().try_for_each(|it| self.check_no_other_user(attach, it.address, |_, _| false))?;
+
+        // A grant only entitles the Pod to an address, which a previous Pod may still use. A rejection rolls back the
+        // whole command, and so the new grants.
+        for allocated in &addresses {
+            self.check_no_other_user(attach, allocated.address, |_, _| false)?;
+        }
         Ok(addresses)
     }
 
-    /// R21.1, R21.15. `may_share` allows an attachment of another Pod.
+    /// Rejects an address that is in use elsewhere: R21.1, R21.15. `may_share` allows an attachment of another Pod.
     pub(super) fn check_no_other_user(
         &self,
         Attach { id, pod, .. }: &Attach,
         address: IpAddr,
         may_share: impl Fn(&AttachmentId, &AttachmentRow) -> bool,
     ) -> Result<(), Rejection> {
-        let is_conflict = |(other, row): &(&AttachmentId, &AttachmentRow)| {
-            (&other.node, &other.interface, &row.pod.uid) != (&id.node, &id.interface, &pod.uid)
-                && !may_share(other, row)
-        };
-        self.attachments_of(address)
-            .find(is_conflict)
-            .map_or(Ok(()), |(by, row)| Err(in_use_rejection(address, by, row)))
+        for (other, row) in self.attachments_of(address) {
+            // Another sandbox of the same Pod, with the same Node and interface, is no second user.
+            let is_same_user = other.node == id.node && other.interface == id.interface && row.pod.uid == pod.uid;
+            if !is_same_user && !may_share(other, row) {
+                return Err(in_use_rejection(address, other, row));
+            }
+        }
+        Ok(())
     }
 
     /// R21.7 to R21.10, R21.16. `choose_addresses` is for an attachment without a predecessor.
@@ -88,23 +101,34 @@ impl Ledger {
         check_attach(attach)?;
         let Attach { id, boot, pod, network, sandbox, .. } = attach.clone();
         let agent = self.require_agent(&id.node, &boot)?;
-        let is_alike = |row: &AttachmentRow| row.pod.uid == pod.uid && row.network == network;
+
+        // A repeated Attach changes nothing, but no other Pod or network may take over the attachment: R21.7.
+        let has_same_pod_and_network = |row: &AttachmentRow| row.pod.uid == pod.uid && row.network == network;
         if let Some(row) = self.tables().attachments().get(&id) {
-            let other = row.addresses.first().filter(|_| !is_alike(row));
-            return other.map_or(Ok(Outcome::default()), |first| Err(in_use_rejection(first.address, &id, row)));
+            return match row.addresses.first() {
+                Some(first) if !has_same_pod_and_network(row) => Err(in_use_rejection(first.address, &id, row)),
+                _ => Ok(Outcome::default()),
+            };
         }
+
+        // An Attach that arrives after its Detach would leak its addresses: R21.8.
         if agent.detached.contains(&id.fingerprint()) {
             return Err(Rejection::Detached { id });
         }
-        let here = || self.tables().attachments_on(&id.node);
-        if here().count() >= AttachmentRow::PER_NODE_MAX {
+
+        let on_node = || self.tables().attachments_on(&id.node);
+        if on_node().count() >= AttachmentRow::PER_NODE_MAX {
             return Err(malformed("node", &id.node, "at most 4096 attachments on one Node"));
         }
-        let predecessor = here().find(|(other, row)| other.interface == id.interface && is_alike(row));
+
+        // A recreated sandbox keeps the addresses of its predecessor, whoever holds them now: R21.10.
+        let predecessor =
+            on_node().find(|(other, row)| other.interface == id.interface && has_same_pod_and_network(row));
         let addresses = match predecessor.map(|(_, row)| row.addresses.clone()) {
             Some(addresses) => addresses,
             None => choose_addresses(self)?,
         };
+
         let pod = PodRef { container_id: None, interface: None, ..pod };
         let mut stamp = Stamp::default();
         for &InterfaceAddress { address, .. } in &addresses {
@@ -122,35 +146,46 @@ impl Ledger {
         identity: Option<&Name>,
     ) -> Result<Vec<InterfaceAddress>, Rejection> {
         let mut pools = self.resolve_attachment_pools(attach)?;
+
+        // Grants and bindings are found by name, so this Pod would get those of the previous one: R21.11.
         if let Some(pod) = self.find_same_name_pod(&attach.pod) {
             return Err(Rejection::OtherPod { pod });
         }
+
         let lacks_pool = |address: &IpAddr| self.pools_of_family(&pools, Family::of(*address)).is_empty();
         if let Some(address) = attach.addresses.iter().copied().find(lacks_pool) {
             return Err(Rejection::AddressOutside { address, pools });
         }
-        let (mut addresses, mut asked) = (Vec::new(), attach.addresses.clone());
+
+        // What the Pod has already comes first. Only the other families stay in `pools` and `requested`: R21.12.
+        let mut addresses = Vec::new();
+        let mut requested = attach.addresses.clone();
         for family in Family::ALL {
-            let Some(address) = self.find_interface_address(attach, &self.pools_of_family(&pools, family), family)?
-            else {
-                continue;
-            };
-            let by_name = asked.extract_if(.., |other| Family::of(*other) == family).next();
-            if by_name.is_some_and(|other| other != address) {
+            let family_pools = self.pools_of_family(&pools, family);
+            let Some(address) = self.find_interface_address(attach, &family_pools, family)? else { continue };
+
+            // A request cannot replace the address that the Pod holds: R21.14.
+            let requested_in_family = requested.extract_if(.., |other| Family::of(*other) == family).next();
+            if requested_in_family.is_some_and(|other| other != address) {
                 let grant = self.tables().grants().get(&address).expect("the Pod holds it");
                 return Err(Rejection::OwnerHolds { owner: grant.holder, address, pool: grant.pool });
             }
+
             pools.retain(|pool| self.family_of(pool) != Some(family));
             addresses.push(address);
         }
+
+        // Without a limit, a Node could exhaust a pool by inventing interfaces for one Pod: R21.23.
         if !pools.is_empty() && self.pod_grants(&attach.pod.namespace, &attach.pod.name).len() >= PER_POD_MAX {
             return Err(malformed("interface", &attach.id.interface, "at most 32 addresses per Pod"));
         }
+
         let pod = PodRef { container_id: None, interface: Some(attach.id.interface.clone()), ..attach.pod.clone() };
         let tenant = Tenant { namespace: &attach.pod.namespace, labels: &attach.namespace_labels };
         let holder = Holder::Pod { pod, source: source.clone() };
-        let new =
-            self.allocate_for_new_owner(Claimant { holder: &holder, tenant: Some(tenant), identity }, &pools, &asked)?;
+        let claimant = Claimant { holder: &holder, tenant: Some(tenant), identity };
+        let new = self.allocate_for_new_owner(claimant, &pools, &requested)?;
+
         addresses.extend(new.granted.iter().map(|granted| granted.first));
         addresses.sort_unstable();
         addresses.into_iter().map(|address| self.to_interface_address(address)).collect()
@@ -183,32 +218,41 @@ impl Ledger {
         family: Family,
     ) -> Result<Option<IpAddr>, Rejection> {
         let Attach { id, pod, .. } = attach;
-        let fits = |address: &IpAddr| {
-            let mut others = self.attachments_of(*address);
-            let is_on_another = others.any(|(other, row)| row.pod.uid == pod.uid && other.interface != id.interface);
-            self.find_pool_containing(pools, *address).is_some() && !is_on_another
-        };
-        let held = self.pod_grants(&pod.namespace, &pod.name);
-        let held_for = |interface: Option<&Name>| -> Vec<IpAddr> {
-            let is_for =
-                |holder: &Holder| matches!(holder, Holder::Pod { pod, .. } if pod.interface.as_ref() == interface);
-            held.iter().filter(|(_, row)| is_for(&row.holder)).map(|(address, _)| *address).collect()
-        };
-        let serving = self.bindings_for_interface(attach);
-        let reserved = serving.iter().filter_map(|((set, ordinal), _)| self.reserved_address(set, *ordinal, family));
-        let reserved = reserved.map(|(address, _)| address);
-        let own: Vec<IpAddr> =
-            held_for(Some(&id.interface)).into_iter().chain(reserved).chain(held_for(None)).filter(fits).collect();
-        let address = own.iter().find(|address| attach.addresses.contains(address)).or(own.first()).copied();
-        for ((set, ordinal), bound) in serving.into_iter().filter(|_| address.is_none()) {
-            let names = |pool: &PoolId| bound.pools.contains(&pool.name);
-            let is_served = self.reserved_address(&set, ordinal, family).is_some_and(|(_, pool)| names(pool));
-            if pools.iter().any(names) && !is_served {
+        let grants = self.pod_grants(&pod.namespace, &pod.name);
+        let bindings = self.bindings_for_interface(attach);
+
+        // The candidates, in the order of R21.12.
+        let reserved = bindings.iter().filter_map(|((set, ordinal), _)| self.reserved_address(set, *ordinal, family));
+        let candidates: Vec<IpAddr> = addresses_for_interface(&grants, Some(&id.interface))
+            .into_iter()
+            .chain(reserved.map(|(address, _)| address))
+            .chain(addresses_for_interface(&grants, None))
+            .filter(|address| self.fits_interface(attach, pools, *address))
+            .collect();
+
+        let requested = candidates.iter().find(|address| attach.addresses.contains(address));
+        if let Some(address) = requested.or(candidates.first()) {
+            return Ok(Some(*address));
+        }
+
+        // A bound Pod gets no new address while its ordinal is still due one: R21.13.
+        for ((set, ordinal), bound) in bindings {
+            let is_in_binding = |pool: &PoolId| bound.pools.contains(&pool.name);
+            let is_served = self.reserved_address(&set, ordinal, family).is_some_and(|(_, pool)| is_in_binding(pool));
+            if pools.iter().any(is_in_binding) && !is_served {
                 let waiting = self.recorded_waiting(&set);
                 return Err(Rejection::Unreserved { id: set, ordinal, waiting });
             }
         }
-        Ok(address)
+        Ok(None)
+    }
+
+    /// Whether an address is usable in one of these pools, and not on another interface of the Pod: R21.12.
+    fn fits_interface(&self, attach: &Attach, pools: &[PoolId], address: IpAddr) -> bool {
+        let Attach { id, pod, .. } = attach;
+        let is_on_other_interface =
+            self.attachments_of(address).any(|(other, row)| row.pod.uid == pod.uid && other.interface != id.interface);
+        self.find_pool_containing(pools, address).is_some() && !is_on_other_interface
     }
 
     /// The reserved address of a bound Pod, and its pool: R21.21.
@@ -225,11 +269,12 @@ impl Ledger {
         Ok(InterfaceAddress { address, prefix_length: subnet.prefix_length, gateway: subnet.gateway })
     }
 
-    /// R21.8, R21.17
+    /// Ends an attachment, and lists it among the recent detaches of its agent: R21.8, R21.17.
     pub(super) fn detach(&mut self, detach: &Detach) -> Result<Outcome, Rejection> {
         let Detach { id, boot } = detach;
         check_attachment_id(id)?;
         let mut agent = self.require_agent(&id.node, boot)?.clone();
+
         if self.tables().attachments().contains_key(id) {
             self.end_attachment(id);
         } else if agent.detached.contains(&id.fingerprint()) {
@@ -237,6 +282,8 @@ impl Ledger {
         } else {
             self.emit(Event::Detached { id: id.clone(), had: None });
         }
+
+        // An unknown attachment is listed too, because its Attach may still arrive: R21.8.
         if agent.detached.len() == AgentRow::DETACHED_MAX {
             agent.detached.pop_front();
         }
@@ -259,6 +306,8 @@ impl Ledger {
         for &InterfaceAddress { address, .. } in &addresses {
             self.emit(Event::Detached { id: id.clone(), had: Some((address, pod.clone())) });
         }
+
+        // A released address starts to cool only once it has neither attachments nor lost Pods: R21.20.
         for InterfaceAddress { address, .. } in addresses {
             if self.find_unneeded_retention(address).is_some() {
                 self.record_pods_ended(address);

@@ -17,7 +17,7 @@ impl Ledger {
         self.spaces().is_in_effective_ranges(pool, address)
     }
 
-    /// R4.1, R4.7
+    /// Makes `holder` the only holder of an address, and ends its cool-down: R4.1, R4.7.
     pub(super) fn grant_address(&mut self, address: IpAddr, pool: &PoolId, holder: Holder) -> Stamp {
         self.clear_cooling(address);
         let stamp = self.emit(Event::Granted { address, pool: pool.clone(), holder: holder.clone() });
@@ -46,33 +46,41 @@ impl Ledger {
         }
     }
 
-    /// R4.2 to R4.5, R4.21, R19.9, R27.14
+    /// Deletes the grant of an address, which then cools, is kept, or is free: R4.2 to R4.5, R4.21, R19.9, R27.14.
     pub(super) fn free_address(&mut self, address: IpAddr) {
         let Some(GrantRow { pool, holder, .. }) = self.tables().grants().get(&address) else { return };
-        let live = self.is_in_effective_ranges(&pool, address);
+        let is_usable = self.is_in_effective_ranges(&pool, address);
         let retired = self.tables().retired().get(&pool).filter(|row| row.ranges.iter().any(|r| r.contains(address)));
-        let is_retired = !live && retired.is_some();
-        let cool_down = match (&holder, live) {
+        let is_retired = !is_usable && retired.is_some();
+
+        let cool_down = match (&holder, is_usable) {
+            // The Egress gets its IP back if its pool is deleted and recreated: R27.14.
             (Holder::Egress { .. }, false) if self.returns_addresses() => RETURN_PERIOD,
             (Holder::Observed { .. }, _) | (Holder::Egress { .. }, false) => 0,
             (_, true) => self.tables().pools().get(&pool).map_or(0, |row| row.wanted.cool_down),
             (_, false) => retired.map_or(0, |row| row.cool_down),
         };
+
+        // A Pod may still run with the address, so no deadline may open it to other owners: R19.9.
         let is_kept = self.may_be_in_use(address);
         let since = self.now.time;
         let until = (cool_down > 0 && !is_kept).then(|| since.saturating_add(cool_down));
-        let strict = until.is_some() && live && self.tables().pools().get(&pool).is_some_and(|row| row.wanted.strict);
+        let strict =
+            until.is_some() && is_usable && self.tables().pools().get(&pool).is_some_and(|row| row.wanted.strict);
+
         let stamp =
             self.emit(Event::Released { address, pool: pool.clone(), holder: holder.clone(), cooling_until: until });
         self.stamp_pool_use(&pool, address, stamp);
         if let Holder::Egress { name } = &holder {
             self.stamp_egress(name, stamp);
         }
+
         self.remove::<GrantRow>(&address);
         self.remove::<IdentityRow>(&address);
         if is_kept || until.is_some() {
             self.put(address, CoolingRow { since, until, strict, former: holder, pool: pool.clone() });
         }
+
         if is_retired {
             self.shrink_retired_pool(&pool);
         }
@@ -127,12 +135,14 @@ impl Ledger {
         self.remove::<CoolingRow>(&address);
     }
 
-    /// R4.6, R27.8
+    /// Frees an address whose cool-down has expired, unless a Pod may still run with it: R4.6, R27.8.
     pub(super) fn end_cool_down(&mut self, address: IpAddr) {
         let stamp = self.emit(Event::Cooled { address });
-        match self.tables().cooling().get(&address).filter(|_| self.may_be_in_use(address)) {
-            Some(row) => self.put(address, CoolingRow { until: None, strict: false, ..row }),
-            None => self.clear_cooling(address),
+        match self.tables().cooling().get(&address) {
+            Some(row) if self.may_be_in_use(address) => {
+                self.put(address, CoolingRow { until: None, strict: false, ..row });
+            }
+            _ => self.clear_cooling(address),
         }
 
         if let Some(pool) = self.spaces().pool_containing(address).cloned() {

@@ -14,25 +14,32 @@ use crate::row::{CoolingRow, LostPod, LostRow, NodeRow};
 use crate::{Name, rules};
 
 impl Ledger {
-    /// R19.1, R19.3, R19.12 to R19.14
+    /// Records a lost Pod on each address that it may still run with: R19.1, R19.3, R19.12 to R19.14.
     pub(super) fn handle_lost_pod(&mut self, command: &LosePod) -> Result<Outcome, Rejection> {
         if command.node.as_ref().is_some_and(|node| node.is_empty() || node.len() > 253) {
             return Err(malformed("node", command.node.as_deref().unwrap_or_default(), "1 to 253 bytes"));
         }
+
+        // In mode `antrea`, Antrea's controller releases the addresses of such Pods: R19.12.
         if self.mode() == Mode::Antrea || self.is_termination_reported_by_agents(command.node.as_ref()) {
             return Ok(Outcome::default());
         }
+
         let LosePod { namespace, name, uid, node, grace } = command.clone();
         let since = self.now.time;
         let until = since.saturating_add(self.tables().settings().lost_pod_age);
+
         let mut addresses = self.addresses_of_pod(&namespace, &name, &uid);
         // A bound Pod can hold addresses outside its reservation, too: R16.24, R21.12.
         addresses.extend(self.granted_to_pod(&namespace, &name, &uid));
         addresses.sort_unstable();
         addresses.dedup();
         if rules::keeps_pod_lost_until_own_attach(self.now.rules) {
+            // The Pod's own attachment keeps the address, and shows exactly when its use ends: R19.14.
             addresses.retain(|address| self.attachments_of(*address).all(|(_, row)| row.pod.uid != uid));
         }
+
+        // A Pod that counts as terminated already needs no record: R19.3, R19.6.
         let pod = PodRef { namespace, name, uid, container_id: None, interface: None };
         let lost = LostPod { pod, node, grace, since, until };
         if self.derived().lost.termination_time(self.tables(), &lost) > since {
@@ -53,18 +60,21 @@ impl Ledger {
         }
     }
 
-    /// R19.2, R19.5
+    /// Adds a lost Pod to the record of an address, unless it is there: R19.2, R19.5.
     fn record_lost_pod(&mut self, address: IpAddr, lost: &LostPod) {
         let mut pods = self.tables().lost().get(&address).map(|row| row.pods.clone()).unwrap_or_default();
         if pods.iter().any(|other| other.pod.uid == lost.pod.uid) {
             return;
         }
+
         pods.push(lost.clone());
         if pods.len() > LostRow::PODS_MAX {
+            // The merged Pod must last as long as any of them would, on whichever Node: R19.5, R19.7.
             let grace = pods.iter().map(|pod| pod.grace).max().unwrap_or_default();
             let until = pods.iter().map(|pod| pod.until).max().unwrap_or_default();
             pods = vec![LostPod { node: None, grace, until, ..lost.clone() }];
         }
+
         self.emit(Event::PodLost { address, pod: lost.pod.clone(), node: lost.node.clone() });
         self.put(address, LostRow { pods });
     }
@@ -86,14 +96,18 @@ impl Ledger {
         self.record_pods_ended(address);
     }
 
-    /// R19.10
+    /// Starts the cool-down of a kept address, if no Pod can be running with it any more: R19.10.
     pub(super) fn record_pods_ended(&mut self, address: IpAddr) {
         let kept = self.find_unneeded_retention(address);
+
+        // The address may have moved to another pool while it was kept, so its present pool decides: R19.11.
         let pool = self.spaces().pool_containing(address).cloned();
-        let cool_down = pool.as_ref().and_then(|pool| self.tables().pools().get(pool)).map(|row| &row.wanted);
-        let (cool_down, strict) = cool_down.map_or((0, false), |wanted| (wanted.cool_down, wanted.strict));
+        let spec = pool.as_ref().and_then(|pool| self.tables().pools().get(pool)).map(|row| &row.wanted);
+        let cool_down = spec.map_or(0, |spec| spec.cool_down);
+        let strict = spec.is_some_and(|spec| spec.strict);
         let since = self.now.time;
-        let until = kept.as_ref().filter(|_| cool_down > 0).map(|_| since.saturating_add(cool_down));
+        let until = (kept.is_some() && cool_down > 0).then(|| since.saturating_add(cool_down));
+
         let stamp = self.emit(Event::PodsEnded { address, cooling_until: until });
         if let Some(row) = kept {
             match until {
@@ -106,17 +120,22 @@ impl Ledger {
         }
     }
 
-    /// R12.15, R12.16
+    /// Records that nothing runs on a Node: R12.15, R12.16.
     pub(super) fn fence_node(&mut self, fence: &Fence) -> Result<Outcome, Rejection> {
         let node = &fence.node;
         let Some(row) = self.tables().nodes().get(node).cloned() else { return Err(unknown("Node", node)) };
+
+        // A ready kubelet shows that the Node is neither powered off nor isolated: R12.16.
         if row.kubelet == Kubelet::Ready {
             return Err(Rejection::NodeReady { node: node.clone() });
         }
+
         if !row.fenced {
             let stamp = self.emit(Event::Fenced { node: node.clone() });
             self.put(node.clone(), NodeRow { fenced: true, stamp, ..row });
         }
+
+        // The attachments of a Node without an agent end: R21.5, R21.18.
         self.remove_agent(node);
         Ok(Outcome::default())
     }

@@ -51,31 +51,43 @@ impl Ledger {
         }
     }
 
-    /// R18.16 to R18.23.
+    /// Runs a reconcile as far as the budget allows, and stores the rest: R18.16 to R18.23. Returns `false` if no
+    /// budget was left.
     fn run_reservation_work(&mut self, id: &StatefulSetId, mut pending: Pending) -> bool {
         if !self.has_budget() {
             self.set_pending_work(id, Some(pending));
             return false;
         }
+
         let mut waiting = None;
         let spec = self.tables().reservations().get(id).and_then(|row| row.spec.clone());
-        if let Some(spec) = spec.filter(|_| pending.plan) {
-            let is_done = self.return_addresses_to_ordinals(id, &spec) && {
-                let plan = self.plan_reservation(id, &spec, usize::try_from(self.budget_left()).unwrap_or(usize::MAX));
+        if let Some(spec) = spec
+            && pending.plan
+        {
+            let mut is_done = self.return_addresses_to_ordinals(id, &spec);
+            if is_done {
+                let budget = usize::try_from(self.budget_left()).unwrap_or(usize::MAX);
+                let plan = self.plan_reservation(id, &spec, budget);
                 waiting = Some(plan.waiting.clone());
-                self.execute_plan(id, plan)
-            };
+                is_done = self.execute_plan(id, plan);
+            }
+
+            // Planning has a cost whether or not it completes: R18.3.
             self.now.budget_used += u64::from(spec.replicas) / ORDINALS_PER_BUDGET_UNIT;
             if !is_done {
+                // The next entry plans again, for what is needed then: R18.18.
                 self.set_pending_work(id, Some(pending));
                 self.set_reservation_waiting(id, vec![Waiting::Queued]);
                 return true;
             }
         }
         pending.plan = false;
+
+        // Previous addresses are released before the first ordinal is evaluated: R18.21.
         if pending.next == 0 {
             self.release_superseded_addresses(id);
         }
+
         let rest = self.reconcile_ordinals(id, &pending);
         self.set_pending_work(id, rest);
         if let Some(waiting) = waiting {
@@ -103,33 +115,42 @@ impl Ledger {
             self.supersede_current_address(id, ordinal, Family::of(address));
             self.transfer_address(address, Holder::Ordinal { id: id.clone(), ordinal, former: false });
         }
+
         if !plan.allocations.is_empty() && !self.has_budget() {
             return false;
         }
-        let now = self.count_grants_within_budget(id, &plan.allocations);
+        let affordable = self.count_grants_within_budget(id, &plan.allocations);
+
+        // The notes reflect the state before any address of the plan is allocated: R4.20.
         let owner = OwnerKey::Reservation(id.clone());
-        for (_, pool, address) in &plan.allocations[..now] {
+        for (_, pool, address) in &plan.allocations[..affordable] {
             self.record_allocation_notes(&owner, pool, *address);
         }
-        for (ordinal, pool, address) in &plan.allocations[..now] {
+
+        // Demoting an address and allocating its replacement are one step: R18.17.
+        for (ordinal, pool, address) in &plan.allocations[..affordable] {
             self.supersede_current_address(id, *ordinal, Family::of(*address));
             let holder = Holder::Ordinal { id: id.clone(), ordinal: *ordinal, former: false };
             self.grant_address(*address, pool, holder);
         }
-        now == plan.needed_count
+        affordable == plan.needed_count
     }
 
     /// Counts up to the grant that uses the last of the entry's budget.
     fn count_grants_within_budget(&self, id: &StatefulSetId, given: &[(u32, PoolId, IpAddr)]) -> usize {
         let budget = self.entry_budget();
         let held = self.holders().reservation_holdings(id);
-        let spent = given.iter().scan(self.now.budget_used, |spent, (ordinal, _, address)| {
-            let before = *spent;
-            let superseded = held.is_some_and(|held| held.current(Family::of(*address)).get(*ordinal).is_some());
-            *spent += 1 + u64::from(superseded);
-            Some(before)
-        });
-        spent.take_while(|before| *before < budget).count()
+
+        let mut spent = self.now.budget_used;
+        for (count, (ordinal, _, address)) in given.iter().enumerate() {
+            if spent >= budget {
+                return count;
+            }
+            // Demoting the ordinal's current address is a second change.
+            let supersedes = held.is_some_and(|held| held.current(Family::of(*address)).get(*ordinal).is_some());
+            spent += 1 + u64::from(supersedes);
+        }
+        given.len()
     }
 
     /// Reconciles the ordinals from `pending.next` on, in order and within the budget: R6.3, R18.22. Returns the

@@ -251,6 +251,14 @@ impl Derive for PoolWork {
     }
 }
 
+/// The reservation whose ordinal holds a grant.
+fn reservation_of(grant: &GrantRow) -> Option<&StatefulSetId> {
+    match &grant.holder {
+        Holder::Ordinal { id, .. } => Some(id),
+        _ => None,
+    }
+}
+
 impl Derive for GrantRow {
     fn update_indexes(
         derived: &mut Derived,
@@ -261,44 +269,29 @@ impl Derive for GrantRow {
     ) {
         derived.requeue_if_named(*address);
 
-        let pool = |row: Option<&GrantRow>| row.map(|row| row.pool.clone());
-        let (before, now) = (pool(old), pool(new));
-        if before != now {
-            if let Some(pool) = before {
-                derived.spaces.release(&pool, *address);
-                derived.waiters.freed(&pool, *address);
-            }
-            if let Some(pool) = now {
-                derived.spaces.hold(&pool, *address);
-                // A held leaving address blocks the pool's range change, so other pools may no longer have to wait for
-                // it.
-                let waiting = tables.pools().get(&pool).and_then(|row| row.waiting.as_ref());
-                let is_leaving = || derived.spaces.free_space(&pool).is_some_and(|space| space.is_leaving(*address));
-                if let Some((since, _)) = waiting.filter(|_| is_leaving()) {
-                    derived.waiters.on_blocking_address_held(*since);
-                }
-            }
-        }
+        derived.update_pool_space(tables, *address, old.map(|row| &row.pool), new.map(|row| &row.pool));
+
         let share =
             |row: Option<&GrantRow>| row.and_then(|row| Some((row.pool.clone(), row.holder.namespace()?.clone())));
         derived.move_namespace_usage(share(old), share(new));
+
         if let Some(row) = old {
             derived.holders.remove(&row.holder, *address);
         }
         if let Some(row) = new {
             derived.holders.insert(&row.holder, *address);
         }
-        let id = |row: Option<&GrantRow>| match row.map(|row| &row.holder) {
-            Some(Holder::Ordinal { id, .. }) => Some(id.clone()),
-            _ => None,
-        };
-        let (before, now) = (id(old), id(new));
+
+        // Headroom is never stored, so it must follow the addresses that a reservation holds: R4.11.
+        let before = old.and_then(reservation_of);
+        let now = new.and_then(reservation_of);
         let family = [Family::of(*address)];
-        for id in before.iter().chain(now.iter().filter(|id| before.as_ref() != Some(id))) {
+        for id in before.into_iter().chain(now.filter(|id| before != Some(*id))) {
             let Some(row) = tables.reservations().get(id) else { continue };
             derived.update_headroom_from_row(tables, id, row, &family);
             derived.requeue_if_waiting(row);
         }
+
         if [old, new].iter().flatten().any(|row| matches!(row.holder, Holder::Egress { .. })) {
             derived.sync_scheduler_address(tables, *address);
         }
@@ -587,6 +580,28 @@ impl Derived {
     pub(super) fn attached_to(&self, address: IpAddr) -> impl Iterator<Item = &AttachmentId> {
         let from = self.attached.range((address, AttachmentId::default())..);
         from.take_while(move |(of, _)| *of == address).map(|(_, id)| id)
+    }
+
+    /// Frees an address in the pool that it was granted from, and holds it in the pool that it is granted from now.
+    fn update_pool_space(&mut self, tables: &Tables, address: IpAddr, before: Option<&PoolId>, now: Option<&PoolId>) {
+        if before == now {
+            return;
+        }
+
+        if let Some(pool) = before {
+            self.spaces.release(pool, address);
+            self.waiters.freed(pool, address);
+        }
+
+        let Some(pool) = now else { return };
+        self.spaces.hold(pool, address);
+
+        // A held leaving address blocks the pool's range change, so other pools may no longer have to wait for it.
+        if let Some((since, _)) = tables.pools().get(pool).and_then(|row| row.waiting.as_ref())
+            && self.spaces.free_space(pool).is_some_and(|space| space.is_leaving(address))
+        {
+            self.waiters.on_blocking_address_held(*since);
+        }
     }
 
     /// Moves one address from one Namespace's usage of a pool to another's.

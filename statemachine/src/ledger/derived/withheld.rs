@@ -91,9 +91,13 @@ impl Derived {
     /// The ranges that a pool withholds and why, in the order of R25.1. They may overlap, or be outside the pool. The
     /// addresses of Nodes and other objects are listed only `within` these ranges.
     fn list_withheld(&self, tables: &Tables, pool: &PoolId, within: &[Range]) -> Vec<(Range, Withheld)> {
-        let Some(row) = tables.pools().get(pool).filter(|_| rules::avoids_conflicts(tables.clock().rules)) else {
+        let Some(row) = tables.pools().get(pool) else { return Vec::new() };
+        // Below cluster version 2, a replica of an earlier release may allocate these addresses, and all must agree.
+        if !rules::avoids_conflicts(tables.clock().rules) {
             return Vec::new();
-        };
+        }
+
+        // Mode `antrea` withholds neither the addresses of Nodes nor those of the subnet: R25.1.
         let mut all = Vec::new();
         if tables.adoption().is_none_or(|adoption| adoption.mode == Mode::Standalone) {
             let nodes = within.iter().flat_map(|range| self.nodes_by_address.range(range.first()..=range.last()));
@@ -103,6 +107,7 @@ impl Derived {
                 nodes.chain(network.zip(Some(Withheld::Network))).chain(broadcast.zip(Some(Withheld::Broadcast)));
             all.extend(single.filter_map(|(address, why)| Some((Range::new(address, address)?, why))));
         }
+
         let excluded = tables.pool_exclusions().get(pool).into_iter().flat_map(|row| &row.ranges);
         all.extend(excluded.map(|range| (*range, Withheld::Excluded)));
 
