@@ -52,6 +52,34 @@ fn is_release_overdue(
     unreleased.iter().any(|(address, since)| now > *since + lease.max(RELEASE_TIMEOUT_MIN) && !is_closed(address))
 }
 
+/// The session state that a report asks for, and its lease duration. `last_lease` is set if the agent is stopping.
+fn choose_session_state(
+    last_lease: Option<Duration>,
+    has_error: bool,
+    is_leaving: bool,
+    may_hold: &BTreeSet<IpAddr>,
+    options: &GatewayOptions,
+) -> (SessionState, Duration) {
+    // A Node keeps its IPs through a restart only if a new agent will start, and the ledger can list them all.
+    let may_stay = !has_error && !is_leaving && may_hold.len() <= Session::HOLDS_MAX;
+
+    match last_lease {
+        Some(last) if may_stay && !last.is_zero() && last <= options.restart_lease => {
+            (SessionState::Restarting { holds: may_hold.iter().copied().collect() }, last.max(options.lease))
+        }
+        None if !has_error => (SessionState::Active, options.lease),
+        _ => (SessionState::Withdrawn, options.lease),
+    }
+}
+
+/// Whether two reports differ in their IPs, or in the epoch, state or shared ports of one.
+fn has_hosting_changed(before: &Carried, now: &Carried) -> bool {
+    let summarize = |(address, hosted): (&IpAddr, &v1::CarriedAddress)| {
+        (*address, hosted.epoch, hosted.realised, hosted.obstacle.clone(), hosted.kept_shared_block)
+    };
+    before.iter().map(summarize).ne(now.iter().map(summarize))
+}
+
 /// The machine ID and boot ID of an agent.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Identity {
@@ -125,11 +153,14 @@ impl Agent {
     pub fn new(recorded: Option<Session>, renewed: Instant) -> Agent {
         let (may_hold, lease) = match &recorded {
             None | Some(Session { state: SessionState::Vanished, .. }) => (Some(BTreeSet::new()), None),
+            // The ledger lists the IPs of a restarting Node, and it gets no new ones.
             Some(Session { state: SessionState::Restarting { holds }, lease, .. }) => {
                 (Some(holds.iter().copied().collect()), Some(*lease))
             }
+            // Any other Node with a session may hold any IP until it reports.
             Some(Session { lease, .. }) => (None, Some(*lease)),
         };
+
         Agent {
             desired: recorded.clone(),
             proposed: recorded.clone(),
@@ -171,8 +202,8 @@ impl Agent {
 
     /// Whether it is active, and the ledger has its session with this boot.
     pub fn is_active_in(&self, boot: &Name) -> bool {
-        self.is_active()
-            && [&self.desired, &self.recorded].iter().all(|it| it.as_ref().is_some_and(|it| it.boot == *boot))
+        let has_boot = |session: Option<&Session>| session.is_some_and(|session| session.boot == *boot);
+        self.is_active() && has_boot(self.desired.as_ref()) && has_boot(self.recorded.as_ref())
     }
 
     pub fn is_stopping(&self) -> bool {
@@ -212,7 +243,8 @@ impl Agent {
     pub fn request_heartbeat(&mut self, lease: Duration, now: Instant) -> bool {
         let is_idle = self.activity == Activity::Idle;
         if is_idle {
-            (self.activity, self.lost_at) = (Activity::HeartbeatRequested, self.lost_at.min(now + with_margin(lease)));
+            self.activity = Activity::HeartbeatRequested;
+            self.lost_at = self.lost_at.min(now + with_margin(lease));
             self.stream.iter_mut().for_each(|stream| stream.needs_heartbeat = true);
         }
         is_idle
@@ -225,14 +257,16 @@ impl Agent {
 
     /// Marks the agent idle once every lease from before this term has ended. It holds no IP, but keeps its session.
     pub fn presume_idle(&mut self, now: Instant) {
-        (self.may_hold, self.activity, self.lost_at) =
-            (Some(BTreeSet::new()), Activity::Idle, now + IDLE_HEARTBEAT_INTERVAL * 2);
+        self.may_hold = Some(BTreeSet::new());
+        self.activity = Activity::Idle;
+        self.lost_at = now + IDLE_HEARTBEAT_INTERVAL * 2;
     }
 
     /// Extends the deadline of an idle agent whose stream is queued for admission, because it cannot send heartbeats.
     pub fn keep_queued_session(&mut self, boot: &Name, now: Instant) {
         if !self.is_awake() && self.desired.as_ref().is_some_and(|it| it.boot == *boot) {
-            (self.activity, self.lost_at) = (Activity::Idle, self.lost_at.max(now + IDLE_HEARTBEAT_INTERVAL * 2));
+            self.activity = Activity::Idle;
+            self.lost_at = self.lost_at.max(now + IDLE_HEARTBEAT_INTERVAL * 2);
         }
     }
 
@@ -243,7 +277,8 @@ impl Agent {
 
     /// Whether the Node may be assigned a new IP, which requires that every later leader waits for its report.
     pub fn accepts_new_ips(&self) -> bool {
-        let is_active = |it: &Option<Session>| it.as_ref().is_some_and(|it| it.state == SessionState::Active);
+        let is_active =
+            |session: &Option<Session>| session.as_ref().is_some_and(|session| session.state == SessionState::Active);
         self.may_hold.is_some() && [&self.desired, &self.recorded, &self.proposed].into_iter().all(is_active)
     }
 
@@ -295,11 +330,16 @@ impl Agent {
         let is_free = !self.is_leased()
             || (has_unconfirmed_set && self.is_unconfirmed())
             || self.desired.as_ref().is_some_and(|session| session.boot == identity.boot);
+        if !is_free {
+            return None;
+        }
+
         // A longer lease needs an entry, for which a full disk may have no room.
-        let recorded = self.recorded.as_ref().filter(|it| it.boot == identity.boot);
-        let lease = recorded.map_or(lease, |it| lease.min(Duration::from_millis(it.lease)));
-        let stream = Stream { identity, lease, has_new_assignments: true, ..Stream::default() };
-        is_free.then(|| self.stream.insert(stream).lease)
+        let recorded = self.recorded.as_ref().filter(|session| session.boot == identity.boot);
+        let lease = recorded.map_or(lease, |session| lease.min(Duration::from_millis(session.lease)));
+
+        self.stream = Some(Stream { identity, lease, has_new_assignments: true, ..Stream::default() });
+        Some(lease)
     }
 
     /// Whether a new stream would get the configured lease in place of a shorter one, and this one has had a grant.
@@ -336,6 +376,7 @@ impl Agent {
         let unreleased = may_hold.iter().filter(|address| !self.assignments.contains_key(*address));
         let unreleased =
             unreleased.map(|address| (*address, self.unreleased.get(address).copied().unwrap_or(now))).collect();
+
         // The report is read first, because it may be the one that has the release.
         if is_release_overdue(&unreleased, |address| is_current && is_released(&carried, address), lease, now) {
             return false;
@@ -353,40 +394,38 @@ impl Agent {
         }
 
         let last_lease = report.last_lease_ms.map(Duration::from_millis);
-        let may_stay = self.error.is_empty() && !is_leaving && may_hold.len() <= Session::HOLDS_MAX;
-        let (state, length) = match last_lease {
-            Some(last) if may_stay && !last.is_zero() && last <= options.restart_lease => {
-                (SessionState::Restarting { holds: may_hold.iter().copied().collect() }, last.max(lease))
-            }
-            None if self.error.is_empty() => (SessionState::Active, lease),
-            _ => (SessionState::Withdrawn, lease),
-        };
+        let (state, length) = choose_session_state(last_lease, !self.error.is_empty(), is_leaving, &may_hold, options);
         let mut wanted = Session { boot: stream.identity.boot.clone(), lease: to_millis(length), state };
+
         // The first order of a stream grants a lease. Until the fence has applied it, a longer one may be in effect.
-        let previous = self.desired.as_ref().filter(|it| it.state != SessionState::Vanished);
-        match previous.filter(|_| report.obeyed == 0 || last_lease.is_some()) {
-            Some(previous) => {
-                wanted.lease = wanted.lease.max(previous.lease);
-                self.lost_at = self.lost_at.max(now + with_margin(length));
-            }
-            None => self.lost_at = now + with_margin(length),
+        let may_have_longer_lease = report.obeyed == 0 || last_lease.is_some();
+        let previous = self.desired.as_ref().filter(|session| session.state != SessionState::Vanished);
+        if let Some(previous) = previous
+            && may_have_longer_lease
+        {
+            wanted.lease = wanted.lease.max(previous.lease);
+            self.lost_at = self.lost_at.max(now + with_margin(length));
+        } else {
+            self.lost_at = now + with_margin(length);
         }
+
         // Only an agent of 0.1.0 names its restart lease in a report. Later ones activate it on the shutdown ack.
         let names_restart_lease = stream.is_of_earlier_release && last_lease.is_some();
         stream.pending_lease = Some((report.lease, if names_restart_lease { length } else { stream.lease }));
         stream.stopping_since = last_lease.map(|_| stream.stopping_since.unwrap_or(now));
 
-        let essence = |(address, it): (&IpAddr, &v1::CarriedAddress)| {
-            (*address, it.epoch, it.realised, it.obstacle.clone(), it.kept_shared_block)
-        };
         let has_changed = has_given_up
             || self.last_heartbeat.is_none()
             || activity == Activity::HeartbeatRequested
             || self.desired.as_ref() != Some(&wanted)
             || self.own_addresses != own_addresses
-            || self.carried.iter().map(essence).ne(carried.iter().map(essence));
-        (self.desired, self.may_hold, self.last_heartbeat) = (Some(wanted), Some(may_hold), Some(now));
-        (self.carried, self.own_addresses) = (carried, own_addresses);
+            || has_hosting_changed(&self.carried, &carried);
+
+        self.desired = Some(wanted);
+        self.may_hold = Some(may_hold);
+        self.last_heartbeat = Some(now);
+        self.carried = carried;
+        self.own_addresses = own_addresses;
         has_changed
     }
 
@@ -394,25 +433,31 @@ impl Agent {
     fn compute_may_hold(&self, carried: &Carried, is_current: bool, now: Instant) -> BTreeSet<IpAddr> {
         let mut may_hold = self.may_hold.clone().unwrap_or_else(|| carried.keys().copied().collect());
 
+        // An order that the fence has not applied yet may still add an IP that the report lacks.
+        if !is_current {
+            return may_hold;
+        }
+
+        // Once the fence has closed for an IP, the wait is only for its connections, so it may time out.
         let has_export_timed_out = |address: &IpAddr| {
             is_released(carried, address)
                 && self.unreleased.get(address).is_some_and(|since| now > *since + EXPORT_TIMEOUT)
         };
-        if is_current {
-            may_hold.retain(|it| {
-                self.assignments.contains_key(it) || (carried.contains_key(it) && !has_export_timed_out(it))
-            });
-        }
+        may_hold.retain(|address| {
+            self.assignments.contains_key(address) || (carried.contains_key(address) && !has_export_timed_out(address))
+        });
         may_hold
     }
 
     /// No lease is granted that a later leader would not find in the ledger.
     fn is_covered_by_ledger(&self, length: Duration) -> bool {
-        let covers = |it: &Session| {
-            let is_same_boot = self.desired.as_ref().is_some_and(|wanted| wanted.boot == it.boot);
-            is_same_boot && it.lease >= to_millis(length) && it.state != SessionState::Vanished
+        let covers = |session: &Session| {
+            let is_same_boot = self.desired.as_ref().is_some_and(|wanted| wanted.boot == session.boot);
+            is_same_boot && session.lease >= to_millis(length) && session.state != SessionState::Vanished
         };
-        [&self.recorded, &self.proposed].iter().all(|it| it.as_ref().is_some_and(covers))
+
+        // The pending proposal counts too, because it may end the session or shorten its lease.
+        self.recorded.as_ref().is_some_and(covers) && self.proposed.as_ref().is_some_and(covers)
     }
 
     /// The deadline for renewing the regular lease without another check. It is before `lost_at`.
@@ -420,7 +465,11 @@ impl Agent {
         let is_renewable = self.is_awake()
             && self.is_covered_by_ledger(self.stream.as_ref()?.lease)
             && !is_release_overdue(&self.unreleased, |address| is_released(&self.carried, address), lease, now);
-        self.last_heartbeat.filter(|_| is_renewable).map(|at| at + lease)
+        if !is_renewable {
+            return None;
+        }
+
+        self.last_heartbeat.map(|at| at + lease)
     }
 
     /// Accounts for a lease that the renewer may have granted, on the current stream or an earlier one.
@@ -428,8 +477,10 @@ impl Agent {
         if self.is_leased() {
             self.lost_at = self.lost_at.max(now + with_margin(lease));
         }
-        if let Some(stream) = self.stream.as_mut().filter(|_| is_on_current_stream) {
-            (stream.pending_lease, stream.needs_next_number) = (None, stream.is_of_earlier_release);
+
+        if is_on_current_stream && let Some(stream) = &mut self.stream {
+            stream.pending_lease = None;
+            stream.needs_next_number = stream.is_of_earlier_release;
         }
     }
 
@@ -465,6 +516,7 @@ impl Agent {
             stream.has_new_assignments |= self.assignments != assignments || self.departures != departures;
         }
 
+        // A Node may hold an IP from the moment of its assignment, before any report shows it.
         self.may_hold.iter_mut().for_each(|held| held.extend(assignments.keys()));
         self.unreleased.retain(|address, _| !assignments.contains_key(address));
         self.assignments = assignments;
@@ -481,19 +533,27 @@ impl Agent {
     pub fn next_order(&mut self, has_more: bool, is_witness: bool, now: Instant) -> Option<v1::NodeOrder> {
         let is_covered =
             self.stream.as_ref()?.pending_lease.is_some_and(|(_, length)| self.is_covered_by_ledger(length));
-        let (stream, wanted) = (self.stream.as_mut()?, self.desired.as_ref()?);
-        let lease = stream.pending_lease.take_if(|_| is_covered).map(|(key, _)| key);
+        let stream = self.stream.as_mut()?;
+        let wanted = self.desired.as_ref()?;
+
+        // The request stays pending until the ledger covers it, or a later leader would not wait for this lease.
+        let granted = if is_covered { stream.pending_lease.take() } else { None };
+        let lease = granted.map(|(key, _)| key);
+
         let has_more = std::mem::take(&mut stream.needs_next_number) || has_more;
-        if lease.is_none()
-            && (stream.last_assignment_order == 0
-                || !(has_more || stream.has_new_assignments || stream.needs_heartbeat))
-        {
+        let has_news = has_more || stream.has_new_assignments || stream.needs_heartbeat;
+        // A stream gets its first assignments only together with a lease.
+        let awaits_first_lease = stream.last_assignment_order == 0;
+        if lease.is_none() && (awaits_first_lease || !has_news) {
             return None;
         }
+
         let holds = self.may_hold.as_ref().map_or(usize::MAX, BTreeSet::len);
         let is_done = holds == if wanted.state == SessionState::Withdrawn { 0 } else { self.assignments.len() };
+        // A witness waits for a set without it, so that no later leader depends on a stopped agent.
         let may_stop =
             stream.stopping_since.is_some_and(|since| !is_witness || now >= since + WITNESS_HANDOVER_TIMEOUT);
+
         stream.last_order += 1;
         let assignments = std::mem::take(&mut stream.has_new_assignments).then(|| {
             stream.last_assignment_order = stream.last_order;
@@ -502,13 +562,13 @@ impl Agent {
                 awaited_hand_overs: self.departures.clone(),
             }
         });
+
         Some(v1::NodeOrder {
             number: stream.last_order,
             lease: lease.unwrap_or(0),
             farewell: may_stop && is_done && self.recorded == self.desired && self.proposed == self.desired,
             report_now: std::mem::take(&mut stream.needs_heartbeat),
             assignments,
-
             ..v1::NodeOrder::default()
         })
     }
@@ -519,7 +579,8 @@ impl Agent {
         let has_usual_lease = self.desired.as_ref().is_some_and(|it| it.lease == to_millis(lease));
         if order.lease != 0 && goes_on && has_usual_lease && self.holds_nothing() {
             order.idle_ms = IDLE_HEARTBEAT_INTERVAL.as_millis().try_into().unwrap_or(u32::MAX);
-            (self.activity, self.lost_at) = (Activity::Idle, now + IDLE_HEARTBEAT_INTERVAL * 2 + with_margin(lease));
+            self.activity = Activity::Idle;
+            self.lost_at = now + IDLE_HEARTBEAT_INTERVAL * 2 + with_margin(lease);
         }
     }
 
@@ -532,9 +593,13 @@ impl Agent {
 
     /// Call only after every lease of the Node has ended.
     pub fn end_session(&mut self, has_vanished: bool, now: Instant) {
-        let desired =
-            self.desired.take().filter(|_| has_vanished).map(|it| Session { state: SessionState::Vanished, ..it });
-        let (recorded, proposed) = (self.recorded.take(), self.proposed.take());
+        let desired = match self.desired.take() {
+            Some(session) if has_vanished => Some(Session { state: SessionState::Vanished, ..session }),
+            _ => None,
+        };
+        let recorded = self.recorded.take();
+        let proposed = self.proposed.take();
+
         *self = Agent { desired, recorded, proposed, last_heartbeat: self.last_heartbeat, ..Agent::new(None, now) };
     }
 }
