@@ -79,34 +79,51 @@ impl Leases {
     /// Starts the timer of a lease that lets nothing through yet, and returns its key.
     pub fn arm(&mut self, secret: &Secret, length: Duration, is_for_restart: bool) -> io::Result<u32> {
         // A burst of reports shares an arming, or it would use up the slots before the first answer comes.
-        let is_recent = |it: &&Arming| self.slots.now() - it.at < length / 12;
-        let mut same = self.armings.values().filter(|it| (it.length, it.is_for_restart) == (length, is_for_restart));
-        if let Some(recent) = same.find(is_recent) {
+        let is_recent = |arming: &&Arming| self.slots.now() - arming.at < length / 12;
+        let mut alike =
+            self.armings.values().filter(|arming| arming.length == length && arming.is_for_restart == is_for_restart);
+        if let Some(recent) = alike.find(is_recent) {
             return Ok(recent.key);
         }
-        let age = |slot: &u32| self.armings.get(slot).map(|it| (it.is_for_restart, it.key));
-        let slot = SLOTS.filter(|slot| !self.granted.contains(slot)).min_by_key(age).unwrap_or_default();
-        let (at, command) = (self.slots.now(), if is_for_restart { Command::ArmForRestart } else { Command::Arm });
+
+        let slot = self.choose_slot();
+        let at = self.slots.now();
+        let command = if is_for_restart { Command::ArmForRestart } else { Command::Arm };
+
+        // The response to the slot's previous heartbeat must not grant the new timer, even if a step below fails.
         self.armings.remove(&slot);
         self.slots.send_command(secret, command, slot)?;
-        if self.read_timers()?.get(&slot).is_none_or(|left| *left > length + KERNEL_TICK)
-            || self.granted.contains(&slot)
-        {
+
+        // A longer timer, or a grant that is left over, would give a lease for which the leader does not wait.
+        let has_timer = self.read_timers()?.get(&slot).is_some_and(|left| *left <= length + KERNEL_TICK);
+        if !has_timer || self.granted.contains(&slot) {
             return Err(io::Error::other("the kernel has not armed the lease"));
         }
+
         self.last_key = self.last_key.wrapping_add(1).max(1);
         self.armings.insert(slot, Arming { key: self.last_key, at, length, is_for_restart });
         Ok(self.last_key)
     }
 
+    /// The slot to arm next: an unused one, or else the oldest, with those for a restart last. It skips granted slots,
+    /// because arming a slot revokes its grant.
+    fn choose_slot(&self) -> u32 {
+        let age = |slot: &u32| self.armings.get(slot).map(|arming| (arming.is_for_restart, arming.key));
+        SLOTS.filter(|slot| !self.granted.contains(slot)).min_by_key(age).unwrap_or_default()
+    }
+
     /// Sends `Grant` or `Extend` for an arming. Returns whether that lease or a later one is now the only one.
     pub fn grant(&mut self, secret: &Secret, command: Command, key: u32) -> io::Result<bool> {
+        // A slot that was armed again has another key, because its timer started after the answered heartbeat.
         let Some((&slot, &arming)) = self.armings.iter().find(|(_, it)| it.key == key) else { return Ok(false) };
+
         // A late answer must not shorten the lease.
-        let is_later = |it: &Arming| it.length == arming.length && it.at > arming.at;
+        let is_later = |other: &Arming| other.length == arming.length && other.at > arming.at;
         if matches!(self.granted[..], [only] if self.armings.get(&only).is_some_and(is_later)) {
             return Ok(true);
         }
+
+        // A command frame has no response, so only the sets show whether the kernel has executed it.
         self.slots.send_command(secret, command, slot)?;
         self.read_timers()?;
         Ok(self.granted == [slot])

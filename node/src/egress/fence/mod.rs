@@ -58,7 +58,12 @@ impl Fence {
 
     /// The next transaction, if anything has changed. Its result is for [`Fence::handle_commit`].
     pub fn take_transaction(&mut self) -> Option<DesiredFence> {
-        (std::mem::replace(&mut self.requested, self.wanted.serial) != self.wanted.serial).then(|| self.wanted.clone())
+        if self.requested == self.wanted.serial {
+            return None;
+        }
+
+        self.requested = self.wanted.serial;
+        Some(self.wanted.clone())
     }
 
     /// The IPs that the fence may let through.
@@ -92,6 +97,7 @@ impl Fence {
 
     pub fn set_allowed_ips(&mut self, carried: Epochs) {
         if self.wanted.carried != carried {
+            // An added IP counts at once, and a removed one until its removal is committed.
             self.open.extend(&carried);
             self.wanted.carried = carried;
             self.mark_dirty();
@@ -100,12 +106,18 @@ impl Fence {
 
     /// Returns whether the rules are new, so that a lease is needed at once.
     pub fn handle_commit(&mut self, written: CommittedFence) -> io::Result<bool> {
-        let is_new = self.written.as_ref().is_none_or(|it| it.secret != written.secret);
+        let is_new = self.written.as_ref().is_none_or(|previous| previous.secret != written.secret);
         self.written = Some(written);
+
+        // While a later transaction is pending, the kernel may still have IPs that are no longer wanted.
         if self.is_committed() {
             self.open.clone_from(&self.wanted.carried);
         }
-        if is_new { self.leases.forget_armings().map(|()| true) } else { Ok(false) }
+
+        if is_new {
+            self.leases.forget_armings()?;
+        }
+        Ok(is_new)
     }
 
     /// Whether every change so far is committed.
@@ -122,9 +134,9 @@ impl Fence {
     pub fn arm_lease(&mut self, is_for_restart: bool) -> io::Result<Option<u32>> {
         let written = self.written.as_ref().filter(|it| Some(it.lengths) == self.wanted.lengths);
         let Some(CommittedFence { lengths, secret, .. }) = written else { return Ok(None) };
-        self.leases
-            .arm(secret, if is_for_restart { lengths.restart } else { lengths.regular }, is_for_restart)
-            .map(Some)
+
+        let length = if is_for_restart { lengths.restart } else { lengths.regular };
+        self.leases.arm(secret, length, is_for_restart).map(Some)
     }
 
     /// Activates an armed lease, and revokes all others. Returns whether the kernel has done so.

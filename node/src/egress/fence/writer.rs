@@ -39,24 +39,30 @@ pub struct Writer {
 impl Writer {
     /// `None` on the channel requests a repair with the last desired state.
     pub fn run(self, requests: &Receiver<Option<DesiredFence>>) {
-        let (mut wanted, mut last) = (None, None::<(u64, LeaseDurations, Secret)>);
+        let mut wanted = None;
+        let mut last_commit: Option<(u64, LeaseDurations, Secret)> = None;
+
         while let Ok(first) = requests.recv() {
+            // Each request has the whole state, so only the newest is written.
             wanted = [first].into_iter().chain(requests.try_iter()).flatten().last().or(wanted);
             let Some(wanted @ DesiredFence { serial, lengths: Some(lengths), .. }) = &wanted else { continue };
-            let secret = last.filter(|(_, then, _)| then == lengths).map(|(.., secret)| secret);
-            let changes = self.netlink.changes();
+
+            // The durations are part of the rules, and a new secret tells the session that the rules are new.
+            let secret = last_commit.filter(|(_, last_lengths, _)| last_lengths == lengths).map(|(.., secret)| secret);
+            let changes_before = self.netlink.changes();
             let result = self.write(wanted, *lengths, secret);
-            if let Ok(secret) = result
-                && last.replace((*serial, *lengths, secret)).is_some_and(|(then, ..)| then == *serial)
-                && self.netlink.changes() != changes
-            {
-                self.state.record_repair("fence");
+
+            if let Ok(secret) = result {
+                // Writing the same state again changes the kernel only if the table was not as it had been written.
+                let previous = last_commit.replace((*serial, *lengths, secret));
+                let is_same_state = previous.is_some_and(|(last_serial, ..)| last_serial == *serial);
+                if is_same_state && self.netlink.changes() != changes_before {
+                    self.state.record_repair("fence");
+                }
             }
-            if self
-                .results
-                .send(result.map(|secret| CommittedFence { serial: *serial, lengths: *lengths, secret }))
-                .is_err()
-            {
+
+            let committed = result.map(|secret| CommittedFence { serial: *serial, lengths: *lengths, secret });
+            if self.results.send(committed).is_err() {
                 return;
             }
         }
@@ -64,18 +70,23 @@ impl Writer {
 
     fn write(&self, wanted: &DesiredFence, lengths: LeaseDurations, secret: Option<Secret>) -> io::Result<Secret> {
         let mut present = KernelTable::read(&self.netlink, TABLE)?.filter_by_name(rules::is_in_grant_table);
+
         // While its rule was missing, a packet capture could see the secret.
         let secret = secret.filter(|it| present.has_rule("loopback", &rules::command_rule(it)));
         let secret = secret.unwrap_or_else(rand::random);
-        let (mut table, lease_rule) =
-            (rules::build_grant_table(&wanted.carried, lengths, &secret), rules::lease_rule());
+
+        let mut table = rules::build_grant_table(&wanted.carried, lengths, &secret);
+        let lease_rule = rules::lease_rule();
         let had_rule = present.has_rule("lease", &lease_rule);
+
+        // An older agent's lease is in its own set and rules, which must stay until this agent has a grant.
         let inherits = wanted.keeps_inherited && present.has_set(LEGACY_LEASE_SET);
         if inherits {
             present = present.filter_by_name(|name| name != "lease" && name != LEGACY_LEASE_SET);
         } else {
             table.add_chain("lease", None, [lease_rule.clone()]);
         }
+
         let mut transaction = Transaction::begin();
         transaction.reconcile_table(&table, &present);
         if !had_rule {
@@ -85,6 +96,7 @@ impl Writer {
                 transaction.append_rule(TABLE, "lease", &lease_rule);
             }
         }
+
         let needed = "fencing needs a kernel with CONFIG_NETFILTER_EGRESS and CONFIG_NF_TABLES_NETDEV";
         let explain = |error| if had_rule { error } else { io::Error::other(format!("{needed} ({error})")) };
         transaction.commit(&self.netlink).map(|()| secret).map_err(explain)
