@@ -55,15 +55,19 @@ impl DivergenceDetector {
             self.telemetry.metrics.rows_disputed.set(0);
             self.telemetry.metrics.comparisons_failed.set(0);
         }
+
         // A diverged leader stops only now, so that the caller of the comparison gets its response first.
         if let Some(what) = self.known_row_difference(self.node) {
             return self.stop_as_diverged(what);
         }
+
         let Some((index, digest, differing)) = find_diverged_voters(voters) else { return };
         // The newest digest is kept only until the next entry. Later rounds compare others.
         let Some((own, kinds)) = self.checkpoints.digest_at(index) else { return };
         // This replica knows the parts of the majority's digest only if it belongs to the majority.
         let kinds = if own == digest { kinds } else { KindDigests::default() };
+
+        // A replica stops once it is notified, so the differing rows must be identified first.
         if differing.iter().any(|node| !self.has_diverged(*node)) {
             self.compare_rows_within(ROW_DIFF_TIMEOUT).await;
             if self.rows.leadership.term().is_none() {
@@ -71,17 +75,20 @@ impl DivergenceDetector {
                 return;
             }
         }
+
         for node in differing {
             self.broadcast_divergence(node, "").await;
             let rows = self.diverged.lock().entry(node).or_default().clone();
             if node != self.node {
-                let (digest, kinds) = (wire::encode_digest(digest), wire::encode_kind_digests(&kinds));
-                let rows = rows.unwrap_or_default();
-                self.notify_diverged_member(
-                    node,
-                    pb::DiffersRequest { route: None, index, digest, kinds, rows, other: None },
-                )
-                .await;
+                let request = pb::DiffersRequest {
+                    route: None,
+                    index,
+                    digest: wire::encode_digest(digest),
+                    kinds: wire::encode_kind_digests(&kinds),
+                    rows: rows.unwrap_or_default(),
+                    other: None,
+                };
+                self.notify_diverged_member(node, request).await;
             } else if let Some(what) = rows {
                 self.stop_as_diverged(what);
             } else {
@@ -94,6 +101,7 @@ impl DivergenceDetector {
     /// was stopped for that before is reported as it was then.
     pub(crate) async fn compare_rows_as_leader(&self, deadline: Instant) -> Result<pb::CompareResponse, CompareError> {
         let mut compared = self.rows.compare_members(deadline).await?;
+
         let metrics = &self.telemetry.metrics;
         if compared.has_majority {
             metrics.rows_disputed.set(0);
@@ -101,17 +109,22 @@ impl DivergenceDetector {
         if describe_skipped_voter(&compared).is_none() {
             metrics.comparisons_failed.set(0);
         }
+
         for member in &mut compared.members {
             if member.unknown.is_some() {
                 member.difference = self.known_row_difference(member.node);
             } else if let Some(rows) = member.difference.clone() {
                 tracing::error!(member = member.name, how = rows, "a replica's ledger rows have diverged");
+
+                // Without a majority, nothing shows which replica is wrong, so none is stopped.
                 if !compared.has_majority {
                     metrics.rows_disputed.set(1);
                     continue;
                 }
+
                 self.broadcast_divergence(member.node, &rows).await;
                 self.diverged.lock().insert(member.node, Some(rows.clone()));
+                // A diverged leader stops in the next `compare_digests`, after this response.
                 if member.node != self.node {
                     let request = pb::DiffersRequest { index: compared.index, rows, ..pb::DiffersRequest::default() };
                     self.notify_diverged_member(member.node, request).await;
@@ -182,9 +195,11 @@ impl DivergenceDetector {
     /// Compares this replica's ledger with the majority's digest at an entry, and stops if they differ. `kinds` are
     /// the parts of the majority's digest, or empty if they are not known.
     pub(crate) fn verify_own_digest(&self, index: u64, majority: u128, kinds: &KindDigests) {
-        let Some((own, own_kinds)) = self.checkpoints.digest_at(index).filter(|(own, _)| *own != majority) else {
+        let Some((own, own_kinds)) = self.checkpoints.digest_at(index) else { return };
+        if own == majority {
             return;
-        };
+        }
+
         let differing = own_kinds.differing(kinds);
         let rows = if kinds.sums().next().is_none() || differing.is_empty() {
             String::new()
@@ -242,10 +257,14 @@ fn find_diverged_voters(voters: &BTreeMap<NodeId, BTreeMap<u64, u128>>) -> Optio
     for (index, digest) in voters.values().flatten() {
         *counts.entry(*index).or_default().entry(*digest).or_default() += 1;
     }
+
+    // The majority is of all voters, including those that did not answer, so two digests cannot both have one.
     let (index, digest) = counts.iter().rev().find_map(|(index, digests)| {
         let (digest, _) = digests.iter().find(|(_, count)| **count > voters.len() / 2)?;
         Some((*index, *digest))
     })?;
+
+    // A voter without a digest at that entry is not known to differ.
     let differing = voters.iter().filter(|(_, own)| own.get(&index).is_some_and(|own| *own != digest));
     Some((index, digest, differing.map(|(node, _)| *node).collect()))
 }

@@ -98,16 +98,18 @@ impl Leadership {
                 let server = server.borrow_and_update();
                 (server.state == ServerState::Leader).then_some((server.vote.leader_id.term, server.id))
             };
+
+            // Only after an entry of its own term does the ledger have everything that was committed before.
             let applied_of = applied.borrow_and_update().log_id.map(|id| (id.leader_id.term, id.leader_id.node_id));
             let term = elected.filter(|elected| applied_of == Some(*elected)).map(|(term, _)| term);
+
+            // openraft never deposes an isolated leader, so the lease decides.
             let lease_end = term.and_then(|term| self.lease_end(term));
-            let leads = term.filter(|_| lease_end.is_some_and(|end| Instant::now() < end));
+            let has_lease = lease_end.is_some_and(|end| Instant::now() < end);
+            let leads = if has_lease { term } else { None };
+
             let now = Instant::now();
-            let has_lease = |term| self.lease_end(term).is_some_and(|end| now < end);
-            let is_blocking_election = elected.is_some_and(|(term, _)| {
-                !has_lease(term)
-                    && now.checked_sub(self.lease_time).is_some_and(|since| self.lease.has_ack_since(term, since))
-            });
+            let is_blocking_election = elected.is_some_and(|(term, _)| self.is_blocking_election(term, now));
             let since = *blocking_since.get_or_insert(now);
             if !is_blocking_election {
                 blocking_since = None;
@@ -118,12 +120,14 @@ impl Leadership {
                 self.lease.pause_appends(term, now + self.step_down_timeout * 2);
                 blocking_since = None;
             }
+
             // The lease may be renewed until it ends. After that, an acknowledgement may restore it at any time.
             let next_check = match leads {
                 Some(_) => lease_end,
                 None => elected.map(|_| now + heartbeat),
             };
             self.set_term(leads, term.is_some());
+
             let waits_for_own_entry = elected.is_some() && term.is_none();
             let changed = tokio::select! {
                 changed = server.changed() => changed,
@@ -134,10 +138,17 @@ impl Leadership {
                 break;
             }
         }
+
         if !lifecycle.is_stopping() {
             let state = self.raft.metrics().borrow().running_state.clone();
             lifecycle.report_fatal(&state.err().map_or_else(|| "Raft exited".to_owned(), |fatal| fatal.to_string()));
         }
+    }
+
+    /// Whether this replica has no lease for its term, but still reaches a follower, which then votes for no other.
+    fn is_blocking_election(&self, term: u64, now: Instant) -> bool {
+        let has_lease = self.lease_end(term).is_some_and(|end| now < end);
+        !has_lease && now.checked_sub(self.lease_time).is_some_and(|since| self.lease.has_ack_since(term, since))
     }
 
     fn set_term(&self, leads: Option<u64>, is_elected: bool) {

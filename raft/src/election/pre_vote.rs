@@ -62,6 +62,7 @@ impl PreVote {
                 let voter_sets = server.membership_config.membership().get_joint_config().clone();
                 (server.state, server.vote.leader_id.node_id, voter_sets)
             };
+
             let may_campaign = state != ServerState::Leader && state != ServerState::Shutdown;
             if !may_campaign || !voter_sets.iter().any(|voters| voters.contains(&self.node)) {
                 if server.changed().await.is_err() {
@@ -73,16 +74,14 @@ impl PreVote {
             if self.lifecycle.is_stopping() {
                 return;
             }
+
             let is_only_voter = voter_sets.iter().all(|voters| voters.len() == 1);
             if let Some(last_contact) = self.contact.last_contact().filter(|last_contact| *last_contact > silent_since)
             {
-                // The target of a leadership transfer is asked to start an election within the minimum timeout. The
-                // extra heartbeat lets it go first.
-                let least = self.timings.election_min + self.timings.heartbeat;
-                let followers = voter_sets.iter().flatten().copied().filter(|voter| *voter != leader).collect();
-                let (least, most) = election_window(self.node, &followers, least, self.timings.election_max);
-                (silent_since, timeout) = (last_contact, random_between(least, most));
+                silent_since = last_contact;
+                timeout = self.choose_election_timeout(&voter_sets, leader);
             }
+
             let due = if is_only_voter { silent_since } else { (silent_since + timeout).max(not_before) };
             if Instant::now() >= due {
                 let campaigns = if is_only_voter {
@@ -96,12 +95,24 @@ impl PreVote {
                 let pause = if campaigns { self.timings.election_min / 2 } else { self.timings.heartbeat / 2 };
                 not_before = Instant::now() + random_between(pause, pause * 2);
             }
+
             let until = due.max(not_before);
             tokio::select! {
                 () = tokio::time::sleep_until(until.into()) => {}
                 changed = server.changed() => if changed.is_err() { return },
             }
         }
+    }
+
+    /// A random timeout in this follower's part of the election window, so that followers rarely split the vote.
+    fn choose_election_timeout(&self, voter_sets: &[BTreeSet<NodeId>], leader: NodeId) -> Duration {
+        // The target of a leadership transfer is asked to start an election within the minimum timeout. The extra
+        // heartbeat lets it go first.
+        let earliest = self.timings.election_min + self.timings.heartbeat;
+
+        let followers = voter_sets.iter().flatten().copied().filter(|voter| *voter != leader).collect();
+        let (least, most) = election_window(self.node, &followers, earliest, self.timings.election_max);
+        random_between(least, most)
     }
 
     /// Starts an election if a quorum of each voter set grants the pre-vote, and no leader made contact meanwhile.
@@ -112,9 +123,11 @@ impl PreVote {
         if !self.collect_pre_votes(voter_sets).await {
             return false;
         }
+
         // This replica must not respond to a leader or a candidate between the last check and the election.
         let _appending = self.appending.lock().await;
         let voted = self.voted.lock().await;
+
         let has_just_voted = voted.is_some_and(|at| at.elapsed() < self.timings.election_min / 2);
         let campaigns = self.contact.last_contact() == last_contact && !has_just_voted;
         if campaigns {
@@ -185,6 +198,8 @@ impl PreVote {
         if self.leadership.term().is_some() {
             return Some("it is the leader and has a quorum");
         }
+
+        // The leader's lease relies on this replica to reject all candidates for the minimum election timeout.
         let last_contact = self.contact.last_contact();
         if last_contact.is_some_and(|last_contact| Instant::now() < last_contact + self.timings.election_min) {
             return Some("it is in contact with a leader");
@@ -192,6 +207,8 @@ impl PreVote {
         if self.has_just_started() {
             return Some(JUST_STARTED_REASON);
         }
+
+        // A candidate with an older log may lack committed entries.
         (last_log < self.raft.data_metrics().borrow().last_log).then_some("its log is more up to date")
     }
 

@@ -178,16 +178,19 @@ impl LogStore {
         let (sender, flushed) = std::sync::mpsc::channel();
         {
             let mut log = self.write();
-            let (purged, end) = (log.log_state().purged().cloned(), log.log_state().last().cloned());
+            let purged = log.log_state().purged().cloned();
+            let end = log.log_state().last().cloned();
             if purged.is_some_and(|id| id.0 >= last) || end.is_none_or(|id| id.0.index < last.index) {
                 // Nothing is left to purge, or the whole log is older than the snapshot and openraft purges it at its
                 // start.
                 return Ok(());
             }
-            let there = log.read(last.index, last.index + 1).next().transpose()?.map(|(id, _)| id.0);
-            if there != Some(last) {
+
+            let id_in_log = log.read(last.index, last.index + 1).next().transpose()?.map(|(id, _)| id.0);
+            if id_in_log != Some(last) {
                 log.truncate(committed + 1)?;
             }
+
             log.purge(RecordId(last))?;
             log.flush(true, Some(FlushCallback::Thread(sender)))?;
         }
@@ -301,10 +304,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             self.flush(&mut log, true, Some(FlushCallback::Task(waiter)))
                 .map_err(|error| StorageIOError::write_vote(&error))?;
         }
+
+        // A vote that a restart could lose would let this replica vote twice in one term.
         match flushed.await {
             Ok(result) => result.map_err(|error| StorageIOError::write_vote(&error))?,
             Err(gone) => return Err(StorageIOError::write_vote(&gone).into()),
         }
+
+        // With this marker, `open` can tell a lost log from a new one.
         if !self.used.exists() {
             replace_file(&self.used, b"").map_err(|error| StorageIOError::write_vote(&error))?;
         }
@@ -339,8 +346,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let (mut bytes, began) = (0, Instant::now());
-        let (mut first, mut are_proposals) = (None, true);
+        let began = Instant::now();
+        let mut bytes = 0;
+        let mut first = None;
+        let mut are_proposals = true;
+
         let mut log = self.write();
         for entry in entries {
             first.get_or_insert(entry.log_id.index);
@@ -352,22 +362,27 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 }
                 self.telemetry.traced.record_append(entry.log_id.index, traces);
             }
+
             let payload = RecordPayload::encode_entry(entry.payload);
             let payload = payload.map_err(|error| StorageIOError::write_log_entry(entry.log_id, &error))?;
             bytes += payload.size() as u64;
             log.append([(RecordId(entry.log_id), payload)])
                 .map_err(|error| StorageIOError::write_log_entry(entry.log_id, &error))?;
         }
-        let flushing = if let Some(first) = first.filter(|_| are_proposals) {
+
+        let flushing = if let Some(first) = first
+            && are_proposals
+        {
+            // The leader replicates its proposals while it syncs them. `save_committed` waits for that sync, so they
+            // have no effect before it.
             self.flush_proposals(&mut log, first, began).map(|()| callback.log_io_completed(Ok(())))
         } else {
-            self.flush(
-                &mut log,
-                true,
-                Some(FlushCallback::Entries(callback, began, self.telemetry.metrics.log_sync.clone())),
-            )
+            // All other entries count towards a quorum once they are acknowledged, so that waits for the sync.
+            let flushed = FlushCallback::Entries(callback, began, self.telemetry.metrics.log_sync.clone());
+            self.flush(&mut log, true, Some(flushed))
         };
         flushing.map_err(|error| StorageIOError::write_logs(&error))?;
+
         self.appended.fetch_add(bytes, Ordering::Relaxed);
         Ok(())
     }

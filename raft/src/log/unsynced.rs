@@ -74,7 +74,12 @@ impl Unsynced {
         let is_synced = |state: &State| state.firsts.first().is_none_or(|first| *first > index);
         let mut state = self.0.subscribe();
         let state = state.wait_for(|state| state.failure.is_some() || is_synced(state)).await;
-        state.map_err(io::Error::other)?.failure.clone().map_or(Ok(()), |why| Err(io::Error::other(why)))
+
+        let failure = state.map_err(io::Error::other)?.failure.clone();
+        match failure {
+            Some(why) => Err(io::Error::other(why)),
+            None => Ok(()),
+        }
     }
 }
 

@@ -88,16 +88,20 @@ impl SnapshotDir {
     ) -> Result<SnapshotFile, Error> {
         let path = self.dir.join(format!("{}.{COMPLETE_EXTENSION}", meta.snapshot_id));
         let _keeping = self.keeping.lock();
+
+        // The name must survive a power cut before older snapshots are removed, or the log is compacted.
         std::fs::rename(&part.path, &path).map_err(Error::io("rename", &part.path))?;
         sync_parent(&path).map_err(Error::io("sync", &self.dir))?;
+
         let file = SnapshotFile { path };
         if self.newest().is_none_or(|(known, _)| known.last_log_id <= meta.last_log_id) {
             *self.newest.lock() = Some((meta.clone(), file.clone()));
         }
-        let (whole, broken) =
-            (self.list_with_extension(COMPLETE_EXTENSION)?, self.list_with_extension(CORRUPT_EXTENSION)?);
-        let superseded = whole.iter().rev().skip(self.keep).filter(|old| parse_last_index(old) <= applied);
-        let too_many = superseded.chain(broken.iter().rev().skip(1));
+
+        let complete = self.list_with_extension(COMPLETE_EXTENSION)?;
+        let corrupt = self.list_with_extension(CORRUPT_EXTENSION)?;
+        let superseded = complete.iter().rev().skip(self.keep).filter(|old| parse_last_index(old) <= applied);
+        let too_many = superseded.chain(corrupt.iter().rev().skip(1));
         for old in too_many.filter(|old| **old != file.path) {
             std::fs::remove_file(old).map_err(Error::io("remove", old))?;
         }

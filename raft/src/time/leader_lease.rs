@@ -72,20 +72,30 @@ impl LeaderLease {
     /// This replica, `me`, counts towards the quorum. Joint consensus needs a quorum of both sets. `None` if no quorum
     /// has acknowledged one yet.
     pub(crate) fn renewed_at(&self, me: NodeId, term: u64, membership: &Membership, now: Instant) -> Option<Instant> {
-        let newest = self.last_acks.lock();
-        let counts = term > self.given_up.load(Ordering::Acquire);
-        let answered = |voter: &NodeId| {
-            let sent = newest.get(voter).filter(|(of_term, _)| counts && *of_term == term).map(|(_, sent)| *sent);
-            if *voter == me { Some(now) } else { sent }
+        let last_acks = self.last_acks.lock();
+        // After giving up a term, this replica may have helped to elect another, so no acknowledgement counts.
+        let is_given_up = term <= self.given_up.load(Ordering::Acquire);
+
+        let acked_at = |voter: &NodeId| {
+            if *voter == me {
+                return Some(now);
+            }
+            let (ack_term, sent) = last_acks.get(voter)?;
+            (!is_given_up && *ack_term == term).then_some(*sent)
         };
-        let by_quorum = |voters: &BTreeSet<NodeId>| {
-            let mut times: Vec<Option<Instant>> = voters.iter().map(answered).collect();
-            times.sort_unstable();
-            // Counted from the newest, this is the first time that a quorum has reached.
-            times.into_iter().rev().nth(voters.len() / 2).flatten()
-        };
-        membership.get_joint_config().iter().map(by_quorum).min().flatten()
+
+        // `None` is the least, so a voter set without a quorum leaves no lease.
+        membership.get_joint_config().iter().map(|voters| find_quorum_time(voters, acked_at)).min().flatten()
     }
+}
+
+/// The latest time that the acknowledgements of a majority of `voters` have reached.
+fn find_quorum_time(voters: &BTreeSet<NodeId>, acked_at: impl Fn(&NodeId) -> Option<Instant>) -> Option<Instant> {
+    let mut times: Vec<Option<Instant>> = voters.iter().map(acked_at).collect();
+    times.sort_unstable();
+
+    // Counted from the newest, this is the first time that a quorum has reached.
+    times.into_iter().rev().nth(voters.len() / 2).flatten()
 }
 
 #[cfg(test)]
