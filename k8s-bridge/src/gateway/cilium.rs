@@ -50,6 +50,8 @@ fn select_no_node() -> Value {
 fn select_node(ledger: &Ledger, node: &Name) -> Result<Value, Blocker> {
     let nodes = ledger.tables().nodes();
     let hostname = nodes.get(node).and_then(|row| row.labels.get(HOSTNAME));
+
+    // A label that two Nodes share would also select the one that lacks the IP.
     let is_unique =
         |hostname: &&Name| nodes.values().filter(|row| row.labels.get(HOSTNAME) == Some(hostname)).count() == 1;
     let hostname = hostname.filter(is_unique).ok_or_else(|| Blocker::AmbiguousNode(node.clone()))?;
@@ -202,26 +204,33 @@ pub fn compute_gateway_update(
 ) -> (Option<Value>, Option<Blocker>) {
     let Some(policy) = as_policy(live) else { return (None, None) };
     let Some(request) = resolve_request(ledger, policy) else { return (withdraw_gateway(live, policy), None) };
+
     let mut hosted = Ok(None);
     if let Some((egress, _)) = find_egress(ledger, policy, &request) {
+        // Until this leader has reports, it cannot tell whether the selected Node still hosts the IP.
         let Some(states) = realised(egress) else { return (None, None) };
         hosted = find_host(ledger, policy, egress, &states);
     } else if !rules::supports_cilium_policies(ledger.tables().clock().rules) {
         // It would drop traffic until the cluster version rises.
         return (None, None);
     }
-    let now = &policy.spec.egress_gateway;
+
     // Cilium does not notice an address that appears later, so a policy gets a new IP only with its Node.
-    let ((selector, address), error) = match hosted {
-        Ok(Some((selector, address))) => ((selector, Some(address)), None),
-        other => ((select_no_node(), now.address()), other.err()),
+    let current = &policy.spec.egress_gateway;
+    let (selector, address, error) = match hosted {
+        Ok(Some((selector, address))) => (selector, Some(address), None),
+        Ok(None) => (select_no_node(), current.address(), None),
+        Err(blocker) => (select_no_node(), current.address(), Some(blocker)),
     };
-    let is_current = selector == now.node_selector && address == now.address();
+    if selector == current.node_selector && address == current.address() {
+        return (None, error);
+    }
+
     let mut gateway = json!({"nodeSelector": selector});
     if let Some(address) = address {
         gateway["egressIP"] = json!(address);
     }
-    ((!is_current).then_some(gateway), error)
+    (Some(gateway), error)
 }
 
 /// The value of `holdfast.dev/hosted-since` for a policy whose IP is hosted, and whether the policy has another.
@@ -254,9 +263,13 @@ fn find_host(
         let lasting = ledger.item_waiting(egress, 0).filter(|it| !matches!(it, Waiting::Queued | Waiting::NotAdopted));
         return lasting.map_or(Ok(None), |waiting| Err(Blocker::Waiting(waiting.into())));
     };
+
+    // Cilium would reach a destination of the other family from the Node's own IP.
     if let Some(cidr) = policy.spec.destination_cidrs.iter().find(|cidr| cidr.contains(':') != address.is_ipv6()) {
         return Err(Blocker::OtherFamily { cidr: cidr.clone(), address });
     }
+
+    // A placement is not enough: only the agent's report shows that the Node has the IP.
     match states.get(&address).map(|it| &it.state) {
         Some(Realised::On(node) | Realised::Impaired(node, _)) => Ok(Some((select_node(ledger, node)?, address))),
         Some(Realised::Unplaced | Realised::Pending(_) | Realised::Blocked(_)) | None => Ok(None),

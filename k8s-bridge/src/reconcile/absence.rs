@@ -135,30 +135,27 @@ impl Reconciler {
             }
             return None;
         };
-        let is_reservation = matches!(object, ObjectId::Reservation(_));
-        // The UID of the object that exists under this name.
-        let (found, revision) = if let Some(pods) = listed.pods.get(&key.namespace).filter(|_| key.kind == Kind::Pod) {
-            (pods.as_ref().map(|pods| pods.get(&key.name).cloned()).map_err(ToString::to_string), listed.since)
-        } else if self.objects.cache.sync_state(key.kind) == Some(SyncState::Missing) {
-            (Ok(None), now)
-        } else {
-            let live = with_timeout(self.objects.fetch(&key)).await.map_err(|error| error.to_string());
-            (live.map(|it| it.ok().map(|live| live.uid.clone())), now)
-        };
+
+        let (found, revision) = self.find_live_uid(&key, listed, now).await;
         let found = match found {
             Ok(found) => found,
             Err(error) => {
+                // A failed request does not prove that the object is gone.
                 warn!(object = %key, error, "failed to confirm that the object was deleted; retrying");
                 self.feedback.report.failed(&format_args!("{key}: {error}"));
                 self.queues.reconcile.retry(key);
                 return None;
             }
         };
+
+        let is_reservation = matches!(object, ObjectId::Reservation(_));
         if found.as_ref().is_some_and(|found| *found == uid || is_reservation) {
             // Its watch will report it. A StatefulSet with another UID inherits the reservation of the previous one.
             self.queues.reconcile.retry(key);
             return None;
         }
+
+        // A static Pod runs without its mirror Pod, which the kubelet may be about to recreate.
         if found.is_none() && static_pod::hash(&uid).is_some() {
             let left = MIRROR_POD_GRACE.saturating_sub(self.objects.cache.mark_missing(&key));
             if !left.is_zero() {
@@ -166,30 +163,64 @@ impl Reconciler {
                 return None;
             }
         }
+
         if found.is_none() {
             self.forget_object(&key);
         }
+
+        // A lost Pod's containers may still run. Only with its record does the ledger keep its addresses: R19.9.
         let lost = self.find_lost_pod(&key, |recorded| *recorded == uid).into_iter().collect();
         if !self.record_lost_pods(lost).await.is_ok_and(|unrecorded| unrecorded.is_empty()) {
             self.queues.reconcile.retry(key);
             return None;
         }
+
+        // The release would free an address with which another ordinal's Pod runs.
         if let Some((address, pod)) = self.find_address_used_by_other_ordinal(&object) {
             self.defer_release(key, address, &pod);
             return None;
         }
+
+        // A Pod that the watch has not reported yet may use the addresses, and must be bound before the release.
         let pods_may_run = found.is_some() || is_reservation;
         if pods_may_run && !self.try_bind_unobserved_pods(&object).await {
             self.queues.reconcile.retry(key);
             return None;
         }
+
         let recorded = self.ledger.read(|ledger| ledger.recorded(&object));
         if recorded.is_some_and(|(_, recorded)| recorded != uid) {
             // The Pod that took the place of this one was bound meanwhile.
             self.queues.reconcile.add(key);
             return None;
         }
+
         Some(Gone { object, uid, unchanged_since: revision })
+    }
+
+    /// The UID of the object that exists under this name, and the ledger's revision before that was looked up. `now`
+    /// is the present revision.
+    async fn find_live_uid(
+        &self,
+        key: &Key,
+        listed: &PodLists,
+        now: Revision,
+    ) -> (Result<Option<Name>, String>, Revision) {
+        // A list proves nothing about what the ledger has recorded since it began.
+        if key.kind == Kind::Pod
+            && let Some(pods) = listed.pods.get(&key.namespace)
+        {
+            let uid = pods.as_ref().map(|pods| pods.get(&key.name).cloned()).map_err(ToString::to_string);
+            return (uid, listed.since);
+        }
+
+        // Without its CRD, no object of a kind exists.
+        if self.objects.cache.sync_state(key.kind) == Some(SyncState::Missing) {
+            return (Ok(None), now);
+        }
+
+        let response = with_timeout(self.objects.fetch(key)).await.map_err(|error| error.to_string());
+        (response.map(|fetched| fetched.ok().map(|live| live.uid.clone())), now)
     }
 
     /// The ordinals that may lose their addresses with an object that is gone.

@@ -27,27 +27,42 @@ impl Restored<'_> {
         // The status of a Pod shows neither its further interfaces nor an address that it has just got.
         let likely = others.iter().filter(|item| is_pod_claim(item)).collect();
         let heirs = others.iter().filter(|item| self.claims_abandoned_grant(item)).collect();
-        let (mut decided, mut revoked) = (BTreeSet::new(), Vec::new());
+
+        // The more certain claims go first, and the first claim of an address decides it.
+        let mut decided = BTreeSet::new();
+        let mut revoked = Vec::new();
         for rank in [certain, likely, heirs] {
-            let mut contested = Vec::new();
-            for item in rank {
-                for (_, address) in claimed_addresses(item) {
-                    if self.is_recorded(item, address) {
-                        decided.insert(address);
-                    } else {
-                        contested.push((address, item));
-                    }
-                }
-            }
-            contested.retain(|(address, _)| decided.insert(*address));
-            for (address, item) in contested {
+            for (address, item) in self.decide_claims(rank, &mut decided) {
                 revoked.push((address, claimed_holder(item)));
-                revoked.extend(
-                    self.find_replaced_grants(item).into_iter().filter(|(address, _)| decided.insert(*address)),
-                );
+
+                let replaced = self.find_replaced_grants(item);
+                revoked.extend(replaced.into_iter().filter(|(address, _)| decided.insert(*address)));
             }
         }
         revoked
+    }
+
+    /// Adds the addresses of equally certain claims to `decided`. Returns those that go to a claim which the ledger
+    /// has not recorded.
+    fn decide_claims<'b>(
+        &self,
+        claims: Vec<&'b AdoptItem>,
+        decided: &mut BTreeSet<IpAddr>,
+    ) -> Vec<(IpAddr, &'b AdoptItem)> {
+        let mut contested = Vec::new();
+        for item in claims {
+            for (_, address) in claimed_addresses(item) {
+                if self.is_recorded(item, address) {
+                    decided.insert(address);
+                } else {
+                    contested.push((address, item));
+                }
+            }
+        }
+
+        // These are decided last, so that a recorded holder wins wherever it is among the claims.
+        contested.retain(|(address, _)| decided.insert(*address));
+        contested
     }
 
     /// Whether the claimed address is recorded for a holder that is gone, and so would soon be freed.

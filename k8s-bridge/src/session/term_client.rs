@@ -27,7 +27,8 @@ pub fn term_client<L: Ledger>(client: &Client, ledger: L, term: u64) -> Client {
     let namespace = client.default_namespace().to_owned();
     let client = client.clone();
     let service = tower::service_fn(move |request: Request<Body>| {
-        let (client, ledger) = (client.clone(), ledger.clone());
+        let client = client.clone();
+        let ledger = ledger.clone();
         async move {
             let is_read = request.method() == Method::GET;
             let mut answer = pin!(client.send(request));
