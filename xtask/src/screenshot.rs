@@ -1,4 +1,4 @@
-//! Runs `holdfast` on the example manifests, and draws its output as the README's terminal picture.
+//! Runs `holdfast` on a small healthy cluster, and draws its output as the README's terminal picture.
 
 use std::io::{self, BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -9,8 +9,10 @@ use xshell::{Shell, cmd};
 use crate::build;
 
 const PICTURE: &str = "docs/images/terminal.svg";
-/// Marks the Node `gateway-1` as not ready, when `sed` applies it to the example's Nodes.
-const FAIL_NODE: &str = r#"/max-egress-ips/a status: {conditions: [{type: Ready, status: "False"}]}"#;
+/// Not `deploy/examples`, whose waiting objects would need explaining.
+const MANIFESTS: &str = "docs/images/terminal.yaml";
+/// Marks the Node `node-1` as not ready, when `sed` applies it to the manifests.
+const FAIL_NODE: &str = "/name: node-1/,/Ready/ s/True/False/";
 
 /// In pixels. A 13 px monospace font is 7.8 px wide.
 const COLUMN_WIDTH: usize = 8;
@@ -39,8 +41,9 @@ pub fn run(sh: &Shell) -> Result<()> {
 /// None of the output has timestamps, so the picture changes only when the output does.
 fn record_session(sh: &Shell) -> Result<Vec<String>> {
     let (holdfast, temporary) = (build::profile_dir("debug").join("holdfast"), sh.create_temp_dir()?);
-    let demo = temporary.path().join("demo");
-    cmd!(sh, "cp -r deploy/examples {demo}").run()?;
+    // `dev` watches the file's directory, so that must not hold the replicas' data.
+    let demo = temporary.path().join("demo/demo.yaml");
+    sh.write_file(&demo, sh.read_file(MANIFESTS)?)?;
     let mut dev = Command::new(&holdfast);
     dev.arg("dev").arg(&demo).env("TMPDIR", temporary.path()).stdout(Stdio::piped());
     let mut dev = Background(dev.spawn()?);
@@ -56,19 +59,19 @@ fn record_session(sh: &Shell) -> Result<Vec<String>> {
         Ok(format!("$ holdfast {command}\n{printed}\n"))
     };
 
-    let (block, before) = (query("reservation get shop/kafka")?, query("egress list")?);
-    let (script, nodes) = (FAIL_NODE, demo.join("20-nodes.yaml"));
-    cmd!(sh, "sed -i {script} {nodes}").run()?;
-    output.find(|line| line.contains("moved from Node gateway-1")).context("no egress IP failed over")?;
-    let after = query("explain egress payments")?;
+    let (block, before) = (query("reservation get default/db")?, query("egress list")?);
+    let script = FAIL_NODE;
+    cmd!(sh, "sed -i {script} {demo}").run()?;
+    output.find(|line| line.contains("moved from Node node-1")).context("no egress IP failed over")?;
+    let after = query("egress list")?;
     let session = [
-        "$ cp -r deploy/examples demo; holdfast dev demo >/dev/null &\n",
-        "# A StatefulSet has one block of IPs, with headroom to grow.",
+        &format!("$ cp {MANIFESTS} demo.yaml; holdfast dev demo.yaml >/dev/null &\n"),
+        "# Each Pod that the StatefulSet wants has a static IP, in one block with headroom to grow.",
         block.as_str(),
         "# Each egress IP is assigned to one Node.",
         before.as_str(),
-        "# The Node gateway-1 fails, and its egress IPs move.",
-        &format!("$ sed -i '{FAIL_NODE}' demo/20-nodes.yaml"),
+        "# The Node node-1 fails, and its egress IPs move to node-2.",
+        &format!("$ sed -i '{FAIL_NODE}' demo.yaml"),
         after.as_str(),
     ]
     .join("\n");
