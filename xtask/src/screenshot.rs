@@ -64,8 +64,10 @@ fn record_session(sh: &Shell) -> Result<Vec<String>> {
     cmd!(sh, "sed -i {script} {demo}").run()?;
     output.find(|line| line.contains("moved from Node node-1")).context("no egress IP failed over")?;
     let after = query("egress list")?;
+
+    let start = format!("$ cp {MANIFESTS} demo.yaml; holdfast dev demo.yaml >/dev/null &\n");
     let session = [
-        &format!("$ cp {MANIFESTS} demo.yaml; holdfast dev demo.yaml >/dev/null &\n"),
+        start.as_str(),
         "# Each Pod that the StatefulSet wants has a static IP, in one block with headroom to grow.",
         block.as_str(),
         "# Each egress IP is assigned to one Node.",
