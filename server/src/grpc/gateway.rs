@@ -81,9 +81,11 @@ async fn run_leader_terms(node: Node, gateway: Option<Arc<Gateway>>, leading: wa
     while let Ok(Some(term)) = leadership.wait_for(Option::is_some).await.map(|term| *term) {
         let (sender, events) = mpsc::channel(EVENTS_MAX);
         let (begin, mut has_begun) = watch::channel(false);
+
         let work = async {
             match &gateway {
                 Some(gateway) => {
+                    // Until its import ends, a restored ledger has the Egresses of its backup.
                     await_adoption(&node).await;
                     begin.send_replace(true);
                     Term::new(node.clone(), term, gateway.clone()).run(events).await;
@@ -97,10 +99,16 @@ async fn run_leader_terms(node: Node, gateway: Option<Arc<Gateway>>, leading: wa
             }
             std::future::pending::<()>().await;
         };
+
         let until_over = async {
             loop {
                 let leads = *leadership.borrow_and_update();
-                leading.send_replace((*has_begun.borrow_and_update() && leads == Some(term)).then(|| sender.clone()));
+
+                // Streams wait for this sender, so no agent is served before the import has ended.
+                let may_serve = *has_begun.borrow_and_update() && leads == Some(term);
+                leading.send_replace(may_serve.then(|| sender.clone()));
+
+                // A replica that has only lost its lease may resume in the same term.
                 if leads != Some(term) && (leads.is_some() || node.status().await.term > term) {
                     return;
                 }
@@ -110,6 +118,7 @@ async fn run_leader_terms(node: Node, gateway: Option<Arc<Gateway>>, leading: wa
                 }
             }
         };
+
         tokio::select! {
             () = work => {}
             () = until_over => {}
