@@ -211,6 +211,10 @@ The user's own ConfigMap can get one at any time, so only manageNetworks without
       {{- end }}
     {{- end }}
     {{- $_ := mergeOverwrite $pod (pick $values.pod "imagePullSecrets") (deepCopy $values.agent.pod) }}
+    {{- with $values.agent.networks }}
+      {{- /* A kubelet takes a minute or more to update a mounted ConfigMap, which `helm --wait` would not wait for. */ -}}
+      {{- $_ := set $object.spec.template.metadata "annotations" (dict "checksum/networks" (toJson . | sha256sum)) }}
+    {{- end }}
   {{- else if and $values.prometheus (eq $object.kind "NetworkPolicy") }}
     {{- $patches := (fromYaml ($.Files.Get "files/options/prometheus/kustomization.yaml")).patches }}
     {{- $rule := (first (fromYamlArray (first $patches).patch)).value }}
