@@ -9,6 +9,7 @@
 //! | [`lan`] | runs test cases in network namespaces of their own |
 //! | [`lab`] | Nodes with Egress gateways on such a LAN |
 //! | [`cluster`] | Nodes with kubelets and containerd on such a LAN |
+//! | [`manual`] | runs the code blocks of the manual's pages |
 
 #![allow(missing_docs, reason = "only tests use this crate")]
 
@@ -22,6 +23,7 @@ pub mod fault_cluster;
 pub mod harness;
 pub mod lab;
 pub mod lan;
+pub mod manual;
 pub mod network;
 pub mod server;
 pub mod tools;

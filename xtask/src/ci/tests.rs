@@ -73,6 +73,8 @@ fn a_file_affects_the_tiers_that_use_it() {
         ("benches/fleet/main.rs", "fleet"),
         ("docs/bgp.md", "egress"),
         ("docs/operations/upgrade.md", "faults upgrade"),
+        ("docs/egress-gateway.md", "kubelet"),
+        ("docs/multi-tenancy.md", "kubelet"),
         ("README.md", "apiserver kubelet"),
         ("CHANGELOG.md", ""),
         ("tests/cli/help.rs", ""),

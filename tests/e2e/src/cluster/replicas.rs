@@ -12,6 +12,7 @@ use tempfile::TempDir;
 
 use super::nodes::Cluster;
 use crate::lan::{Fixture, RUNTIME};
+use crate::manual::{Page, Terminal};
 
 /// Three replicas, and an agent on each Node.
 pub struct Replicas {
@@ -35,25 +36,19 @@ impl Replicas {
     /// Runs the commands of a section, checks their exit codes and the output that it shows, and waits until replicas
     /// and agents are ready.
     async fn install(cluster: Cluster, page: &str, heading: &str, checkout: &TempDir) -> Replicas {
-        let page = std::fs::read_to_string(Path::new(ROOT).join(page)).expect("it is there").replace("\\\n", "");
-        let section = page.split_once(&format!("# {heading}\n")).expect("a section").1.split("\n#").next();
-        let lines = section.into_iter().flat_map(str::lines).filter_map(|line| line.strip_prefix("    "));
-        let (commands, output): (Vec<&str>, Vec<&str>) = lines.partition(|line| line.starts_with("$ "));
-        assert!(!commands.is_empty() && !output.is_empty(), "{section:?}");
+        let section = Page::read(page).section(heading);
+        assert!(section.steps.iter().any(|step| !step.shown.is_empty()), "{heading} shows no output");
         let existing = cluster.kube("get crds,namespaces,clusterroles,priorityclasses --output=name");
         assert!(!existing.contains("holdfast") && !existing.contains("antrea"), "a new user has none: {existing}");
-        let mut printed = String::new();
-        for command in commands {
-            let ran = cluster.shell(checkout.path(), &command[2..]);
-            assert_eq!(ran.code, 0, "{command}\n{}{}", ran.out, ran.err);
-            printed += &ran.out;
-        }
-        for shown in output {
-            assert!(printed.contains(shown), "{shown} is not in {printed}");
-        }
+
+        let mut terminal = Terminal::new(&cluster, checkout.path());
+        terminal.follow(&section);
+        terminal.finish();
+
         for pods in ["statefulset/holdfast", "daemonset/holdfast-agent"] {
             cluster.kubectl(&["--namespace=holdfast", "rollout", "status", pods, "--timeout=300s"]).expect(0);
         }
+
         let certificates = tempfile::tempdir().expect("a temporary directory");
         let secrets = Api::<Secret>::namespaced(cluster.client().await, "holdfast");
         for (name, content) in secrets.get("holdfast-admin").await.expect("it is made").data.into_iter().flatten() {

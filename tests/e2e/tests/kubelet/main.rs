@@ -6,10 +6,10 @@ mod egress;
 mod ipv6;
 mod leaving;
 mod load;
+mod manual;
 mod multus;
 mod node_checks;
 mod pods;
-mod readme;
 mod replacement;
 mod restore;
 mod virtual_machines;
@@ -23,7 +23,7 @@ fn main() -> ExitCode {
     lan::main(vec![
         Suite::new("pods", pods::CASES),
         Suite::new("deployment", deployment::CASES),
-        Suite::new("readme", readme::CASES),
+        Suite::new("manual", manual::CASES),
         Suite::new("replacement", replacement::WITH_LOCAL_STORAGE),
         Suite::new("replacement_with_class", replacement::WITH_STORAGE_CLASS),
         Suite::new("leaving", leaving::CASES),

@@ -1,4 +1,4 @@
-//! The manual's page on Multus, with the stand-ins of `tests/e2e/cluster/multus`.
+//! The networks of the manual's page on Multus, beyond the page's own steps, with the stand-ins of `cluster/multus`.
 
 use holdfast_e2e::cluster::nodes::{Cluster, NODES};
 use holdfast_e2e::cluster::replicas::Replicas;
@@ -7,12 +7,10 @@ use serde_json::{Value, json};
 
 use crate::wait::eventually;
 
-const MOVING: &str = "Moving from whereabouts";
-
-/// The first block in a language under a heading.
-fn documented(heading: &str, language: &str) -> &'static str {
+/// The first manifest under a heading.
+fn documented(heading: &str) -> &'static str {
     let section = include_str!("../../../../docs/multus.md").split_once(&format!("# {heading}\n")).expect(heading).1;
-    section.split_once(&format!("```{language}\n")).and_then(|(_, rest)| rest.split("```").next()).expect("a block")
+    section.split_once("```yaml\n").and_then(|(_, rest)| rest.split("```").next()).expect("a block")
 }
 
 pub fn apply(cluster: &Cluster, manifests: &str) {
@@ -52,7 +50,7 @@ pub async fn each_multus_network_has_a_block_and_an_import_renumbers_nothing(rep
         pod
     };
     let (old, single, new) = (set_of(2, &joining("old")), joining("single"), joining("new"));
-    apply(cluster, documented(MOVING, "yaml"));
+    apply(cluster, documented("Moving from whereabouts"));
     cluster.apply(&[old, single]);
     the_example(replicas).await;
 
@@ -60,7 +58,7 @@ pub async fn each_multus_network_has_a_block_and_an_import_renumbers_nothing(rep
     for name in ["old-0", "old-1", "single"] {
         before.push(addresses(cluster, name).await.remove(0));
     }
-    let printed = run(cluster, documented(MOVING, "bash"));
+    let printed = run(cluster, "holdfast import default/legacy --apply; kubectl get reservations");
     assert!(printed.contains("10.92.0.239") && before.iter().all(|address| printed.contains(address)));
     cluster.apply(&[new]);
     let fresh = addresses(cluster, "new").await.remove(0);
@@ -78,8 +76,8 @@ pub async fn each_multus_network_has_a_block_and_an_import_renumbers_nothing(rep
 async fn the_example(replicas: &Replicas) {
     let cluster = &replicas.cluster;
     let ours = "      runtimeClassName: multus\n      terminationGracePeriodSeconds: 1\n      containers:";
-    apply(cluster, &documented("Example", "yaml").replace("      containers:", ours));
-    let printed = run(cluster, documented("Example", "bash"));
+    apply(cluster, &documented("Example").replace("      containers:", ours));
+    let printed = run(cluster, "kubectl rollout status statefulset/kafka; kubectl get reservation kafka");
     assert!(printed.contains("backup: 10.91.0.10-10.91.0.11; replication: 10.89.0.10-10.89.0.11"));
     assert_eq!(addresses(cluster, "kafka-1").await, ["10.89.0.11", "10.91.0.11"]);
     assert!(is_reachable("10.89.0.11"));

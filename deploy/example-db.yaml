@@ -1,0 +1,20 @@
+# The README's manifest. It needs example-pools.yaml.
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: db}
+spec:
+  replicas: 3
+  selector: {matchLabels: {app: db}}
+  template:
+    metadata:
+      labels: {app: db}
+      annotations: {ipam.antrea.io/ippools: lan}    # a static IP for each Pod
+    spec:
+      containers: [{name: db, image: "busybox:1.37", command: [sleep, infinity]}]
+---
+apiVersion: crd.antrea.io/v1beta1
+kind: Egress
+metadata: {name: db}
+spec:
+  appliedTo: {podSelector: {matchLabels: {app: db}}}
+  externalIPPool: lan                               # one egress IP for all of them

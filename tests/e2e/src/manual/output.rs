@@ -1,0 +1,64 @@
+//! Compares the output that a page shows with the real one.
+//!
+//! Both must have the same lines with the same words. Only these may differ, because they change from run to run: the
+//! widths of columns, ages, times, revisions, IDs, and which Node was chosen. A shown line `...` stands for any lines.
+
+const NODE: &str = "<node>";
+/// Container IDs are shortened to this many digits or more.
+const ID_LENGTH_MIN: usize = 12;
+
+/// Whether a command has printed what the page shows.
+pub fn matches(shown: &[String], printed: &str) -> bool {
+    lines_match(&normalize_lines(shown.iter().map(String::as_str)), &normalize_lines(printed.trim_end().lines()))
+}
+
+fn normalize_lines<'a>(lines: impl Iterator<Item = &'a str>) -> Vec<String> {
+    let mut lines: Vec<String> = lines.map(normalize).collect();
+
+    // In a table of Nodes, the row of the chosen one can be any.
+    for rows in lines.chunk_by_mut(|above, below| above.starts_with(NODE) && below.starts_with(NODE)) {
+        rows.sort();
+    }
+
+    lines
+}
+
+fn lines_match(shown: &[String], printed: &[String]) -> bool {
+    match shown.split_first() {
+        None => printed.is_empty(),
+        Some((first, rest)) if first == "..." => (0..=printed.len()).any(|next| lines_match(rest, &printed[next..])),
+        Some((first, rest)) => printed.first() == Some(first) && lines_match(rest, &printed[1..]),
+    }
+}
+
+/// Replaces each word that varies with the name of its kind.
+fn normalize(line: &str) -> String {
+    let mut words = Vec::new();
+    let mut previous = "";
+
+    for word in line.split_whitespace() {
+        let bare = word.trim_matches(['(', ')', ',', '.', ':', ';']);
+        words.push(classify(previous, bare).map_or_else(|| word.to_owned(), |kind| word.replace(bare, kind)));
+        previous = bare;
+    }
+
+    words.join(" ")
+}
+
+fn classify(previous: &str, word: &str) -> Option<&'static str> {
+    let is_number = |text: &str| text.parse::<u64>().is_ok();
+
+    if word.strip_prefix("node").is_some_and(is_number) {
+        Some(NODE)
+    } else if matches!(previous, "revision" | "rev") && is_number(word) {
+        Some("<revision>")
+    } else if word.len() >= ID_LENGTH_MIN && word.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        Some("<id>")
+    } else if word.parse::<jiff::Timestamp>().is_ok() {
+        Some("<time>")
+    } else if word.parse::<jiff::SignedDuration>().is_ok() {
+        Some("<age>")
+    } else {
+        None
+    }
+}

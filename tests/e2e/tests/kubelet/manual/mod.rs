@@ -1,0 +1,142 @@
+//! The README and the task pages, run as written on one cluster, in the order in which the README leads through them.
+//!
+//! Each case begins with an installed controller, and the pages turn on what they need.
+
+mod readme;
+
+use std::io::{BufRead, BufReader, Write};
+use std::net::{TcpListener, TcpStream};
+use std::path::PathBuf;
+use std::process::Command;
+
+use holdfast_e2e::case;
+use holdfast_e2e::cluster::nodes::{Cluster, NODES};
+use holdfast_e2e::cluster::replicas::checkout;
+use holdfast_e2e::lan::{Case, Fixture};
+use holdfast_e2e::manual::{Page, Terminal};
+use holdfast_test_support::{binary, run};
+use tempfile::TempDir;
+
+pub const CASES: &[Case<Reader>] = &[
+    case!(the_quick_start),
+    case!(async readme::three_commands_lead_from_its_install_to_its_egress_ip),
+    case!(the_page_on_the_egress_gateway),
+    case!(the_pages_on_multus_networks),
+    case!(the_pages_on_the_default_network),
+];
+
+/// The pages' web server beyond the router. `cluster/lan` gives the router this address.
+const OUTSIDE: &str = "198.51.100.1:80";
+const MULTUS_NETWORK: &str = "/etc/cni/net.d/05-multus.conflist";
+
+/// Someone with a checkout, who has installed the controller as the README says.
+pub struct Reader {
+    cluster: Cluster,
+    checkout: TempDir,
+}
+
+impl Fixture for Reader {
+    fn start(directory: PathBuf) -> Reader {
+        let write_image = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/kubelet/manual/busybox");
+        // A Node imports its images by name, so this one replaces that in `busybox.tar`.
+        run(Command::new(write_image).arg(directory.join("images/manual.tar"))).expect(0);
+        let cluster = Cluster::without_nodes(directory).with_ordinary_nodes();
+
+        let server = TcpListener::bind(OUTSIDE).expect("the LAN is new");
+        std::thread::spawn(move || server.incoming().flatten().for_each(|client| drop(reply_with_source(&client))));
+
+        // `cargo install` leaves `target` behind, and the install page links the kubectl plugin.
+        let checkout = checkout();
+        std::fs::create_dir(checkout.path().join("target")).expect("a directory");
+        std::os::unix::fs::symlink(binary(), cluster.directory.join("bin/kubectl-holdfast")).expect("a link");
+
+        let reader = Reader { cluster, checkout };
+        readme::install(&reader);
+        reader
+    }
+}
+
+impl Reader {
+    fn open_terminal(&self) -> Terminal<'_> {
+        Terminal::new(&self.cluster, self.checkout.path())
+    }
+
+    #[track_caller]
+    fn follow(&self, page: &Page) {
+        let mut terminal = self.open_terminal();
+        terminal.follow(page);
+        terminal.finish();
+    }
+
+    #[track_caller]
+    fn run_on_all_nodes(&self, script: &str) {
+        for node in NODES {
+            self.cluster.on(node, script).expect(0);
+        }
+    }
+}
+
+fn reply_with_source(mut client: &TcpStream) -> std::io::Result<()> {
+    // Closing a connection with unread data would reset it.
+    for line in BufReader::new(client).lines() {
+        if line?.is_empty() {
+            break;
+        }
+    }
+
+    write!(client, "HTTP/1.0 200 OK\r\n\r\n{}\n", client.peer_addr()?.ip())
+}
+
+fn the_quick_start(reader: &Reader) {
+    const INSTALL: &str = "Install it in a cluster";
+    let page = Page::read("docs/quick-start.md");
+    let list_commands = |page: Page| page.steps.into_iter().map(|step| step.command).collect::<Vec<_>>();
+
+    let installed = list_commands(Page::read("README.md").section(readme::INSTALL));
+    assert!(installed.starts_with(&list_commands(page.section(INSTALL))), "only the README's install is run");
+
+    reader.follow(&page);
+}
+
+fn the_page_on_the_egress_gateway(reader: &Reader) {
+    let (setup, removal) = Page::read("docs/egress-gateway.md").split_at("Remove");
+    let mut terminal = reader.open_terminal();
+
+    terminal.follow(&setup);
+    let variables = reader.cluster.kube("-n holdfast set env daemonset/holdfast-agent --list");
+    terminal.follow(&removal);
+
+    terminal.finish();
+    assert!(variables.contains("HOLDFAST_EGRESS_EXCEPT="), "the page's values must reach the agents: {variables}");
+}
+
+fn the_pages_on_multus_networks(reader: &Reader) {
+    // The pages' prerequisites: Multus as the Nodes' first network, and a second interface on the LAN.
+    reader.cluster.install_multus();
+    reader.run_on_all_nodes(&format!("cp /run/networks/multus/pods.conflist {MULTUS_NETWORK}"));
+    reader.run_on_all_nodes("ip link add eth1 link pods up type macvlan mode bridge");
+
+    let mut terminal = reader.open_terminal();
+    for page in ["docs/multus.md", "docs/operator-pods.md", "docs/virtual-machines.md"] {
+        terminal.follow(&Page::read(page));
+    }
+
+    // These Pods need Multus for their DEL.
+    reader.cluster.kube("delete statefulsets,deployments --all");
+    reader.cluster.kube("delete pods --all --now");
+    reader.run_on_all_nodes(&format!("rm {MULTUS_NETWORK}; ip link delete eth1"));
+    terminal.finish();
+}
+
+fn the_pages_on_the_default_network(reader: &Reader) {
+    let (setup, removal) = Page::read("docs/cni-ipam.md").split_at("Uninstall");
+    let mut terminal = reader.open_terminal();
+
+    terminal.follow(&setup);
+    for page in ["docs/statefulset-ips.md", "docs/multi-tenancy.md"] {
+        terminal.follow(&Page::read(page));
+    }
+    terminal.follow(&removal);
+
+    terminal.finish();
+}
