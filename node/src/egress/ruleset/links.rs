@@ -43,6 +43,8 @@ impl Plan<'_> {
         rules.push(Rule::any().equals(Field::Meta(MetaKey::EtherTypeProtocol), ETHER_TYPE).accept());
         rules.push(Rule::any().discard());
         table.add_chain("address", Some(Hook::Egress(tunnel::NAME.to_owned())), rules);
+
+        table.remove_unmatchable_rules();
         table
     }
 
@@ -88,6 +90,8 @@ impl Plan<'_> {
         table.add_chain("unknown", None, [Rule::any().counter().discard()]);
         table.add_chain("steer", Some(Hook::Filter(PreRouting, -300)), rules);
         self.restrict_bridge_ports(&mut table);
+
+        table.remove_unmatchable_rules();
         Some(table)
     }
 

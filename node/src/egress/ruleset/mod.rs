@@ -47,6 +47,8 @@ pub const TUNNEL: TableId = TableId(NetfilterProtoFamily::NetDev, "holdfast");
 pub const DROP_CHAINS: [&str; 4] = ["unplaced", "unknown", "stray", MISDIRECTED];
 /// The set of all Pods that an Egress selects, as far as they concern this Node.
 pub const SELECTED: &str = "selected";
+/// The set of this Node's Pods that no Egress selects. These are most Pods, so chains accept their packets early.
+const UNSELECTED: &str = "unselected";
 /// The map of this Node's selected Pods that says which of their traffic must leave from an egress IP.
 const VERIFIED: &str = "verified";
 
@@ -92,12 +94,21 @@ fn for_both_families(rule: impl Fn(Rule) -> Rule) -> [Rule; 2] {
     Family::BOTH.map(|family| rule(Rule::ip(family)))
 }
 
+/// Rules that accept both directions of the connections that an unselected Pod has opened. They exclude ICMP errors about
+/// such a connection, which any Pod can send.
+fn accept_unselected_pods() -> [Rule; 2] {
+    Family::BOTH.map(|family| {
+        Rule::connection(family).in_set(OriginalSource, UNSELECTED).has_none_of(Field::State, RELATED).accept()
+    })
+}
+
 impl Plan<'_> {
     /// The table `inet holdfast`, which steers and translates the Pods' traffic.
     pub fn build_inet_table(&self, tunnel_mtu: Option<u32>) -> Table {
         let mut table = Table::new(INET);
         table.add_set("carried", self.exits.keys().copied());
         table.add_set(SELECTED, self.pods.iter().filter(|(_, pod)| pod.is_selected()).map(|(address, _)| *address));
+        table.add_set(UNSELECTED, self.local_pods().filter(|(_, pod)| !pod.is_selected()).map(|(address, _)| address));
         for reason in DROP_CHAINS {
             table.add_chain(reason, None, [Rule::any().counter().discard()]);
         }
@@ -108,6 +119,8 @@ impl Plan<'_> {
         self.add_counters(&mut table);
         self.add_snat_chains(&mut table);
         self.add_guard_chains(&mut table);
+
+        table.remove_unmatchable_rules();
         table
     }
 

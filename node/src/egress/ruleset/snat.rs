@@ -9,7 +9,7 @@ use netlink_packet_netfilter::nftables::InetHookNumber::PostRouting;
 use super::dispatch::{BYPASS_CHAIN, add_dispatch_map};
 use super::measure::{COUNT_LOCAL_REPLY, COUNT_SENT, track_bgp_connections};
 use super::ports::Translation;
-use super::{ASSURED, DNAT, NEW, REPLY, VERIFIED, for_both_families};
+use super::{ASSURED, DNAT, NEW, RELATED, REPLY, SELECTED, VERIFIED, accept_unselected_pods, for_both_families};
 use crate::egress::fence;
 use crate::egress::plan::{Path, Plan, Pod, PortBlocks, Verdict};
 use crate::netlink::ip::{Family, Networks};
@@ -31,6 +31,14 @@ fn choose_translation(address: IpAddr, pod: &Pod, path: &Path) -> Option<Transla
 }
 
 impl Plan<'_> {
+    /// Matches the packets that need no check: no selected Pod has opened their connection, and their source is no
+    /// egress IP. Untracked packets and ICMP errors do not match.
+    fn match_unchecked_packets(&self, family: Family) -> Rule {
+        let rule = Rule::connection(family).not_in_set(OriginalSource, SELECTED).has_none_of(Field::State, RELATED);
+        let holds_ips = self.held_ips().any(|address| Family::from_address(address) == family);
+        if holds_ips { rule.not_in_set(Source, "held") } else { rule }
+    }
+
     pub(super) fn add_snat_chains(&self, table: &mut Table) {
         let selected: Vec<_> = self.local_pods().filter(|(_, pod)| pod.is_selected()).collect();
         let mut translations = BTreeSet::<Translation>::new();
@@ -51,7 +59,8 @@ impl Plan<'_> {
         }
         self.add_full_blocks(table);
         let from_guest = |rule: Rule| rule.iifname(tunnel::NAME);
-        let mut rules = vec![from_guest(Rule::any()).jump(COUNT_SENT)];
+        let mut rules = accept_unselected_pods().to_vec();
+        rules.push(from_guest(Rule::any()).jump(COUNT_SENT));
         rules.extend(for_both_families(|rule| from_guest(rule).vmap(Source, "guest-snat")));
         rules.extend(track_bgp_connections(table));
         // The kernel may choose an egress IP as the Node's own source, briefly or if it has no other.
@@ -73,7 +82,8 @@ impl Plan<'_> {
         );
         let is_reply = |rule: Rule| rule.equals(Field::Direction, REPLY);
         let to_guest = |rule| is_reply(rule).in_set(ReplyDestination, "carried").in_set(Destination, "remote");
-        let mut rules = vec![Rule::any().oifname(tunnel::NAME).accept(), self.match_vxlan(Rule::any()).accept()];
+        let mut rules = Family::BOTH.map(|family| self.match_unchecked_packets(family).accept()).to_vec();
+        rules.extend([Rule::any().oifname(tunnel::NAME).accept(), self.match_vxlan(Rule::any()).accept()]);
         rules.extend(for_both_families(|rule| to_guest(rule).goto("stray")));
         // The lease is checked on uplinks. By other links only Pods get packets from an egress IP, whether those are the
         // Node's own, ICMP errors of a translated connection, or masqueraded by another program.

@@ -5,7 +5,8 @@ use netlink_packet_netfilter::nftables::InetHookNumber::PreRouting;
 use super::dispatch::{BYPASS_CHAIN, add_dispatch_map};
 use super::measure::COUNT_ATTEMPT;
 use super::{
-    ASSURED, CONFIRMED, DNAT, NEW, REPLY, SELECTED, SNAT, SYN, TCP_FLAGS, UNTRACKED, exit_chain_name, for_both_families,
+    ASSURED, CONFIRMED, DNAT, NEW, REPLY, SELECTED, SNAT, SYN, TCP_FLAGS, UNTRACKED, accept_unselected_pods,
+    exit_chain_name, for_both_families,
 };
 use crate::egress::options::RouteClass;
 use crate::egress::plan::{Path, Plan, Verdict};
@@ -54,6 +55,8 @@ impl Plan<'_> {
 
         let mut rules: Vec<_> = self.neutralise_mark_rules().collect();
         rules.push(Rule::any().iifname(tunnel::NAME).goto("from-tunnel"));
+        // Not before the tunnel's packets, whose sender may know that the Pod's IP is selected on another Node by now.
+        rules.extend(accept_unselected_pods());
         rules.push(Rule::any().equals(Field::Direction, REPLY).goto("replies"));
         rules.extend(self.exempt_rules());
         // A connection with SNAT was forwarded, so its packets are spared the route lookup.

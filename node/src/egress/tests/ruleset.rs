@@ -80,3 +80,17 @@ fn golden_rules_of_the_lease() {
     let lengths = LeaseDurations { regular: Duration::from_secs(3), restart: Duration::from_mins(1) };
     assert_listing("lease", [fence::build_grant_table(&[(ip("10.88.200.1"), 7)].into(), lengths, &[0; 16])]);
 }
+
+#[test]
+fn the_rules_for_egress_ips_come_and_go_with_them() {
+    let looks_up_held_ips = |node: &Node| {
+        let listing = node.plan().build_inet_table(Some(1450)).to_string();
+        let chains = listing.split_once("  chain ").expect("sets come first").1;
+        ["held4", "held6"].map(|set| chains.contains(set))
+    };
+
+    let mut node = Node::routed();
+    assert_eq!(looks_up_held_ips(&node), [false, false]);
+    node.host("10.88.200.1", 1);
+    assert_eq!(looks_up_held_ips(&node), [true, false]);
+}

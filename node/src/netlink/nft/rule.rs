@@ -18,6 +18,7 @@ const REGISTER: Register = Register::Reg1;
 const NFT_REG_1: u32 = 1;
 /// The first 32-bit register. A concatenation continues in the following ones.
 const NFT_REG32_00: u32 = 8;
+const NFT_LOOKUP_F_INV: u32 = 1;
 const NFT_DYNSET_OP_UPDATE: u32 = 1;
 const NFT_DYNSET_OP_DELETE: u32 = 2;
 
@@ -58,6 +59,8 @@ pub enum Field {
 pub struct Rule {
     family: Option<Family>,
     pub(super) expressions: Vec<ListAttribute<ExpressionAttribute>>,
+    /// The sets in which it must find a key to match.
+    pub(super) required_sets: Vec<String>,
 }
 
 /// To the kernel, 0 means for ever.
@@ -89,12 +92,17 @@ impl Rule {
         Rule::ether_type(family, family.pick(0x0800, 0x86dd))
     }
 
+    /// Like [`Rule::ip`], for a rule that first loads an address from conntrack, which fails for the other family.
+    pub fn connection(family: Family) -> Rule {
+        Rule { family: Some(family), ..Rule::default() }
+    }
+
     pub fn arp() -> Rule {
         Rule::ether_type(Family::V4, 0x0806)
     }
 
     fn ether_type(family: Family, ether_type: u16) -> Rule {
-        let rule = Rule { family: Some(family), expressions: Vec::new() };
+        let rule = Rule::connection(family);
         rule.equals(Field::Meta(MetaKey::EtherTypeProtocol), ether_type.to_be_bytes())
     }
 
@@ -130,7 +138,7 @@ impl Rule {
     }
 
     pub fn not_in_set(self, field: Field, set: &str) -> Rule {
-        self.load(field).look_up(set, Lookup::Flags(1))
+        self.load(field).look_up(set, Lookup::Flags(NFT_LOOKUP_F_INV))
     }
 
     /// `update @SET { FIELD timeout TIME }`. The kernel does this without a transaction.
@@ -358,8 +366,12 @@ impl Rule {
         self.family.map_or_else(|| set.to_owned(), |family| family_set_name(set, family))
     }
 
-    fn look_up(self, set: &str, how: Lookup) -> Rule {
+    fn look_up(mut self, set: &str, how: Lookup) -> Rule {
         let set = self.set_name(set);
+        if how != Lookup::Flags(NFT_LOOKUP_F_INV) {
+            self.required_sets.push(set.clone());
+        }
+
         self.push(Expressions::Lookup(vec![Lookup::Set(set), Lookup::SourceRegister(REGISTER), how]))
     }
 

@@ -105,6 +105,19 @@ impl Table {
         self.chains.insert(name.to_owned(), Chain { hook, rules: rules.into_iter().collect() });
     }
 
+    /// Removes the rules that need a key from an empty set, because each rule costs every packet that reaches it. A
+    /// transaction that fills the set also restores them. No rule may have an effect before its last lookup.
+    pub fn remove_unmatchable_rules(&mut self) {
+        let stays_empty =
+            |set: &Set| set.elements.is_empty() && !matches!(set.kind, SetKind::Dynamic | SetKind::DynamicFlows);
+        let is_unmatchable =
+            |rule: &Rule| rule.required_sets.iter().filter_map(|name| self.sets.get(name)).any(stays_empty);
+
+        for chain in self.chains.values_mut() {
+            chain.rules.retain(|rule| !is_unmatchable(rule));
+        }
+    }
+
     /// A dynamic set of 32-bit numbers.
     pub fn add_number_set(&mut self, name: &str) {
         self.sets.insert(name.to_owned(), Set { family: None, kind: SetKind::Dynamic, elements: Elements::new() });
