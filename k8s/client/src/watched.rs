@@ -40,6 +40,7 @@ pub trait Watchable: Clone + fmt::Debug + Send + Sync + 'static {
 #[derive(Clone, Debug)]
 pub struct Watched<T> {
     meta: ObjectMeta,
+    key: Key,
     /// The cached form.
     pub live: Arc<Live>,
     /// The labels, which `live` may have dropped.
@@ -50,8 +51,7 @@ pub struct Watched<T> {
 impl<T: Watchable> Watched<T> {
     /// The key of the object in the cache and the work queues.
     pub fn key(&self) -> Key {
-        let name = |name: &Option<String>| Name::from(name.as_deref().unwrap_or_default());
-        Key { kind: T::KIND, namespace: name(&self.meta.namespace), name: name(&self.meta.name) }
+        self.key.clone()
     }
 
     /// The API of the kind, across all Namespaces.
@@ -71,7 +71,8 @@ impl<'de, T: Watchable> Deserialize<'de> for Watched<T> {
             resource_version: text(&live.resource_version),
             ..ObjectMeta::default()
         };
-        Ok(Watched { meta, live: Arc::new(live), labels: metadata.labels, kind: std::marker::PhantomData })
+        let key = Key { kind: T::KIND, namespace: metadata.namespace.unwrap_or_default(), name: metadata.name };
+        Ok(Watched { meta, key, live: Arc::new(live), labels: metadata.labels, kind: std::marker::PhantomData })
     }
 }
 
@@ -159,7 +160,10 @@ macro_rules! custom {
 
 typed!(Namespaces, objects::Namespace, Kind::Namespace, "namespaces", ClusterResourceScope, Object::Namespace);
 typed!(Nodes, objects::Node, Kind::Node, "nodes", ClusterResourceScope, |node| Object::Node(Box::new(node)));
-typed!(Pods, objects::Pod, Kind::Pod, "pods", NamespaceResourceScope, |pod| Object::Pod(Box::new(pod)));
+typed!(Pods, objects::Pod, Kind::Pod, "pods", NamespaceResourceScope, |mut pod: objects::Pod| {
+    pod.status.pod_ips.shrink_to_fit();
+    Object::Pod(Box::new(pod))
+});
 typed!(StatefulSets, objects::StatefulSet, Kind::StatefulSet, "statefulsets", NamespaceResourceScope, |set| {
     Object::StatefulSet(Box::new(set))
 });
@@ -192,6 +196,7 @@ fn trim_metadata(kind: Kind, metadata: &mut objects::ObjectMeta) {
         // Unlike `retain`, this frees the map's last node.
         metadata.annotations.clear();
     }
+    metadata.owner_references.shrink_to_fit();
 }
 
 fn reduce_custom(kind: Kind, mut wire: Value) -> Result<(objects::ObjectMeta, Live), serde_json::Error> {

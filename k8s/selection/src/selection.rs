@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, Ipv4Addr};
 
-use holdfast_k8s_objects::static_pod::runtime_uid;
+use holdfast_k8s_objects::static_pod;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::command::Labels;
 
@@ -101,7 +101,8 @@ impl Selection {
     }
 
     /// Adds or updates a Pod.
-    pub fn put_pod(&mut self, pod: RunningPod, labels: Labels) {
+    pub fn put_pod(&mut self, mut pod: RunningPod, labels: Labels) {
+        pod.addresses.shrink_to_fit();
         let uid = pod.uid.clone();
         self.remove_claims(&uid);
         self.claims.extend(pod.addresses.iter().map(|address| (*address, uid.clone())));
@@ -219,13 +220,13 @@ impl Selection {
         let uid = self.owner_uid(address)?;
         let Some(Member { pod, group, .. }) = self.members.get(uid) else {
             let node = self.orphans.get(&address)?.clone();
-            return Some(PodAddress { node, uid: runtime_uid(uid).into(), is_orphan: true, ..PodAddress::default() });
+            return Some(PodAddress { node, uid: share_runtime_uid(uid), is_orphan: true, ..PodAddress::default() });
         };
         let Winners { default, by_destination } = self.groups.precedence(group)?.winners(address);
         let (egress, by_destination) = (default.clone(), by_destination.clone());
         Some(PodAddress {
             node: pod.node.clone(),
-            uid: runtime_uid(uid).into(),
+            uid: share_runtime_uid(uid),
             egress,
             by_destination,
             is_orphan: false,
@@ -278,4 +279,9 @@ impl Selection {
         });
         self.counts.put(uid, selected);
     }
+}
+
+/// The UID by which container runtimes know a Pod. It is a copy only for a static Pod.
+fn share_runtime_uid(uid: &Name) -> Name {
+    static_pod::hash(uid).map_or_else(|| uid.clone(), Name::from)
 }
