@@ -70,7 +70,7 @@ pub use messages::Hello;
 pub use options::{GatewayOptions, LEASE_MAX};
 pub use recorder::record;
 pub use streams::{Event, Responses};
-pub use term::Term;
+pub use term::{Term, simulates_large_cluster};
 
 /// The engines, for the simulation. This API is not stable.
 #[doc(hidden)]

@@ -8,8 +8,8 @@ use holdfast_api::v1::session_response::Response;
 use holdfast_api::{refused, v1};
 use holdfast_raft::Node;
 use holdfast_statemachine::Revision;
-use tokio::sync::{mpsc, watch};
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::sync::{Notify, mpsc, watch};
+use tokio::task::{JoinSet, spawn_blocking, yield_now};
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::coordinator::{Coordinator, TICK};
@@ -32,6 +32,13 @@ enum Request {
     Query(Box<dyn FnOnce(&Coordinator) + Send>),
 }
 
+/// The sending half of an agent's stream.
+struct Stream {
+    responses: Responses,
+    /// Whether the last grant has made the agent idle, and no heartbeat was requested since.
+    is_idle: bool,
+}
+
 /// The gateway during one Raft term in which this replica leads.
 #[derive(Clone)]
 pub struct Term {
@@ -40,13 +47,15 @@ pub struct Term {
     gateway: Arc<Gateway>,
     /// The coordinator has handled all inputs that arrived before this time.
     caught_up: watch::Sender<Instant>,
+    /// Makes the coordinator read its queue before the next tick.
+    urgent_request: Arc<Notify>,
 }
 
 impl Term {
     /// Creates a term, which does nothing until it is run. The ledger must satisfy
     /// [`may_serve_agents`](crate::may_serve_agents).
     pub fn new(node: Node, number: u64, gateway: Arc<Gateway>) -> Term {
-        Term { node, number, gateway, caught_up: watch::Sender::new(Instant::now()) }
+        Term { node, number, gateway, caught_up: watch::Sender::new(Instant::now()), urgent_request: Arc::default() }
     }
 
     /// Runs until it is dropped. It outlasts a lost quorum, after which the replica may lead the same term again.
@@ -86,10 +95,15 @@ impl Term {
                     continue;
                 }
             };
+
+            // The heartbeats of idle agents wait for a tick, because waking a thread costs more than handling one.
+            let can_wait =
+                matches!(&event, Event::Received { stream, .. } if streams.get(stream).is_some_and(|it| it.is_idle));
+
             let mut renewal = None;
             let request = match event {
                 Event::Opened { hello, stream, responses } => {
-                    streams.insert(stream, responses);
+                    streams.insert(stream, Stream { responses, is_idle: false });
                     Request::Input(Input::Opened { stream, hello })
                 }
                 Event::Received { node, stream, report: Some(report) } => {
@@ -112,6 +126,10 @@ impl Term {
                 })),
             };
             requests.send(request).await.ok()?;
+            if !can_wait {
+                self.urgent_request.notify_one();
+            }
+
             let caught_up = *self.caught_up.borrow();
             if let Some((stream, renewal)) = renewal
                 && let Some(grant) = renewer.finish_renewal(renewal, self.is_leader(), caught_up, Instant::now())
@@ -121,12 +139,17 @@ impl Term {
         }
     }
 
-    fn send_output(&self, streams: &mut HashMap<u64, Responses>, stream: u64, output: StreamOutput) {
+    fn send_output(&self, streams: &mut HashMap<u64, Stream>, stream: u64, output: StreamOutput) {
         let response = match output {
             StreamOutput::Welcome(welcome) => Ok(Response::Welcome(welcome)),
             StreamOutput::Refuse(why) => Err(refused(&why)),
             StreamOutput::Order(order) => {
                 self.gateway.metrics.renewals.inc_by((order.lease != 0).into());
+                if let Some(stream) = streams.get_mut(&stream)
+                    && (order.lease != 0 || order.report_now)
+                {
+                    stream.is_idle = order.idle_ms != 0;
+                }
                 Ok(Response::Order(*order))
             }
             StreamOutput::Close => return drop(streams.remove(&stream)),
@@ -135,7 +158,7 @@ impl Term {
         let is_last = response.is_err();
         let response = response.map(|it| Box::new(v1::SessionResponse { response: Some(it) }));
         // An agent that misses an order has to start a new stream.
-        if streams.get(&stream).is_some_and(|it| it.try_send(response).is_err()) || is_last {
+        if streams.get(&stream).is_some_and(|it| it.responses.try_send(response).is_err()) || is_last {
             streams.remove(&stream);
         }
     }
@@ -154,7 +177,7 @@ impl Term {
         let mut coordinator = self.start_coordinator();
         while !requests.is_closed() {
             let first = tokio::select! {
-                request = requests.recv() => request,
+                () = self.urgent_request.notified() => None,
                 Some(update) = updates.recv() => Some(Request::Input(Input::Kubernetes(update))),
                 Some(Ok((rows, ended))) = proposals.join_next() => Some(Request::Input(Input::ProposalEnded(rows, ended))),
                 Ok(()) = revisions.changed() => None,
@@ -187,6 +210,9 @@ impl Term {
                 self.execute_output(output, &outputs, &mut proposals);
             }
             self.caught_up.send_replace(now.checked_sub(turn.lag).unwrap_or(now));
+
+            // The proposals share this thread, and an urgent request may be ready after every turn.
+            yield_now().await;
         }
         gateway.set_failover_blocker(None);
         gateway.count(&[], &[]);
@@ -196,9 +222,7 @@ impl Term {
     fn start_coordinator(&self) -> Coordinator {
         let (options, metrics) = (self.gateway.options, self.gateway.metrics.clone());
         let cluster_id = self.node.cluster().map_or(0, |id| id.0);
-        // A failpoint of debug builds, by which agents idle in a test's small cluster.
-        let lets_idle = cfg!(debug_assertions) && std::env::var_os("FAILPOINT_LARGE_CLUSTER").is_some();
-        let small = if lets_idle { 0 } else { SMALL_CLUSTER };
+        let small = if simulates_large_cluster() { 0 } else { SMALL_CLUSTER };
         self.node.read(|it| Coordinator::new(options, metrics, it, cluster_id, small, rand::random(), Instant::now()))
     }
 
@@ -228,4 +252,10 @@ impl Term {
             Output::FailoverBlocker(why) => self.gateway.set_failover_blocker(why),
         }
     }
+}
+
+/// A failpoint of debug builds, by which agents idle and skip heartbeats in a test's small cluster.
+#[doc(hidden)]
+pub fn simulates_large_cluster() -> bool {
+    cfg!(debug_assertions) && std::env::var_os("FAILPOINT_LARGE_CLUSTER").is_some()
 }

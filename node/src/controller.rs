@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use holdfast_api::pace::ipam_pause;
 use holdfast_api::sandbox::{container_id, renamed};
@@ -15,6 +15,7 @@ use holdfast_cni::{Add, Address, AttachmentId, Pod, Record};
 use parking_lot::Mutex;
 
 use crate::files::with_path;
+use crate::heartbeat_filter::HeartbeatFilter;
 
 /// The timeout for one replica. A leader responds within 2 s, even if the request is pending.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -89,6 +90,7 @@ pub struct Controller {
     names: Mutex<BTreeMap<AttachmentId, String>>,
     /// `pause_ms` of the last answer to a heartbeat. It outlasts a failure, which may be due to overload.
     pause_ms: AtomicU32,
+    pub heartbeat_filter: Mutex<HeartbeatFilter>,
 }
 
 /// The controller's allocation for a sandbox.
@@ -102,7 +104,14 @@ impl Controller {
     pub fn new(replicas: Replicas, agent: v1::AgentId) -> io::Result<Controller> {
         let token = replicas.read_token()?;
         let client = Mutex::new((token.clone(), replicas.build_client(token, HANDSHAKE_TIMEOUT)?));
-        Ok(Controller { replicas, agent, client, names: Mutex::default(), pause_ms: AtomicU32::new(0) })
+        Ok(Controller {
+            replicas,
+            agent,
+            client,
+            names: Mutex::default(),
+            pause_ms: AtomicU32::new(0),
+            heartbeat_filter: Mutex::default(),
+        })
     }
 
     /// Reloads the token and the certificates. After an error, the previous ones stay in use.
@@ -120,12 +129,19 @@ impl Controller {
         ipam_pause(self.pause_ms.load(Ordering::Relaxed))
     }
 
+    /// Whether a heartbeat with this number of attachments and no problem would tell neither side anything new.
+    pub fn is_heartbeat_redundant(&self, attachments: usize) -> bool {
+        let pause = Duration::from_millis(self.pause_ms.load(Ordering::Relaxed).into());
+        self.heartbeat_filter.lock().is_redundant(attachments, pause, Instant::now())
+    }
+
     /// Returns the Node's attachments in the ledger, unless their number equals `expected`.
     pub async fn heartbeat(
         &self,
         expected: Option<usize>,
         problems: &[String],
     ) -> Result<Option<Vec<Record>>, ControllerError> {
+        let generation = self.heartbeat_filter.lock().invalidate();
         let request = v1::HeartbeatRequest {
             agent: Some(self.agent.clone()),
             recorded: expected.map(|it| it as u64),
@@ -133,6 +149,13 @@ impl Controller {
         };
         let answer = self.client().heartbeat(request).await?;
         self.pause_ms.store(answer.pause_ms, Ordering::Relaxed);
+
+        // The leader shows a problem until a heartbeat no longer has it.
+        if answer.counts_session_heartbeats && problems.is_empty() {
+            let attachments = if answer.listed { answer.attachments.len() } else { expected.unwrap_or_default() };
+            self.heartbeat_filter.lock().confirm(generation, attachments);
+        }
+
         let note_name = |(name, record): (String, Record)| {
             self.names.lock().insert(record.add.id.clone(), name);
             record
@@ -142,6 +165,9 @@ impl Controller {
 
     /// `in_use`: the sandbox has the requested addresses already.
     pub async fn attach(&self, add: &Add, in_use: bool) -> Result<Attached, ControllerError> {
+        // If the ledger has lost this agent's row, only a heartbeat restores it.
+        self.heartbeat_filter.lock().invalidate();
+
         let mut answer = self.client().attach(self.build_attach_request(add, in_use)).await?;
         if answer.detached {
             self.names.lock().insert(add.id.clone(), renamed(add.id.container(), rand::random()));

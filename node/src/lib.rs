@@ -21,6 +21,7 @@ mod controller;
 mod egress;
 mod files;
 mod health;
+mod heartbeat_filter;
 mod ipam;
 mod journal;
 mod netlink;

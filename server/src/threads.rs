@@ -35,8 +35,11 @@ impl Threads {
     pub async fn run<T: Send + 'static>(&self, future: impl Future<Output = T> + Send + 'static) -> T {
         let mut running = JoinSet::new();
         running.spawn_on(future, self.handle());
+
+        let has_other_threads = self.handle().metrics().num_workers() > 1;
+        let poll_gap = if has_other_threads { POLL_GAP_MAX } else { Duration::MAX };
         loop {
-            match tokio::time::timeout(POLL_GAP_MAX, running.join_next()).await {
+            match tokio::time::timeout(poll_gap, running.join_next()).await {
                 Ok(ended) => {
                     return ended.expect("one was spawned").unwrap_or_else(|it| resume_unwind(it.into_panic()));
                 }

@@ -42,6 +42,7 @@ pub enum StreamError {
 pub struct Leader {
     pub welcome: Welcome,
     is_broken: bool,
+    controller: Arc<Controller>,
     requests: mpsc::Sender<SessionRequest>,
     responses: Streaming<SessionResponse>,
     _in_use: oneshot::Sender<()>,
@@ -62,6 +63,9 @@ impl Leader {
         loop {
             let response = self.responses.message().await?;
             if let Some(Response::Order(order)) = response.ok_or(StreamError::Closed)?.response {
+                if order.lease != 0 {
+                    self.controller.heartbeat_filter.lock().record_grant(Instant::now());
+                }
                 return Ok(order);
             }
         }
@@ -112,7 +116,7 @@ fn backoff(failing_for: Duration) -> Duration {
 
 async fn open_stream(
     replica: &Replicas,
-    controller: &Controller,
+    controller: &Arc<Controller>,
     in_use: oneshot::Sender<()>,
 ) -> Result<Leader, Status> {
     let (requests, unsent) = mpsc::channel(UNSENT_MAX);
@@ -123,5 +127,16 @@ async fn open_stream(
     let Some(Response::Welcome(welcome)) = responses.message().await?.and_then(|it| it.response) else {
         return Err(Status::unavailable("the replica closed the stream"));
     };
-    Ok(Leader { welcome, is_broken: false, requests, responses, _in_use: in_use, _lent: lent })
+
+    // This may be a new leader, which knows nothing of earlier heartbeats.
+    controller.heartbeat_filter.lock().invalidate();
+    Ok(Leader {
+        welcome,
+        is_broken: false,
+        controller: controller.clone(),
+        requests,
+        responses,
+        _in_use: in_use,
+        _lent: lent,
+    })
 }

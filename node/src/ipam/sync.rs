@@ -133,10 +133,32 @@ impl JournalSync {
             || matches!(reported, Err(SyncError::Controller(ControllerError::Refused(why))) if why.starts_with(NODE_NAME_TAKEN))
     }
 
+    /// Whether the controller has recently confirmed the journal, and there is nothing to report.
+    fn is_in_sync(&self) -> io::Result<bool> {
+        if !self.controller.is_heartbeat_redundant(self.journal.recorded_ids().len()) {
+            return Ok(false);
+        }
+
+        self.end_vanished_sandboxes()?;
+        Ok(self.journal.directory.ended()?.is_empty() && self.journal.unreported_records()?.is_empty())
+    }
+
+    fn end_vanished_sandboxes(&self) -> io::Result<()> {
+        for id in self.journal.end_vanished_sandboxes()? {
+            info!(attachment = %id, "the sandbox is gone without a CNI DEL; releasing its attachment");
+        }
+        Ok(())
+    }
+
     /// Ended attachments are reported only right after a heartbeat, so that an outage leaves the journal as it was.
     async fn sync_attachments(&self, list_due: &mut Instant, problems: &[String]) -> Result<(), SyncError> {
+        let is_list_due = Instant::now() >= *list_due;
+        if !is_list_due && problems.is_empty() && self.is_in_sync()? {
+            return Ok(());
+        }
+
         let expected = self.journal.recorded_ids();
-        let mut listed = self.send_heartbeat((Instant::now() < *list_due).then_some(expected.len()), problems).await?;
+        let mut listed = self.send_heartbeat((!is_list_due).then_some(expected.len()), problems).await?;
         if let Some(listed) = &mut listed {
             *list_due = Instant::now();
             for outdated in self.journal.find_outdated(listed).chunks(DETACH_MAX) {
@@ -148,9 +170,8 @@ impl JournalSync {
             *list_due = Instant::now() + LIST_INTERVAL;
             self.journal.merge_ledger_list(expected, listed)
         });
-        for id in self.journal.end_vanished_sandboxes()? {
-            info!(attachment = %id, "the sandbox is gone without a CNI DEL; releasing its attachment");
-        }
+
+        self.end_vanished_sandboxes()?;
         let attached = self.report_attachments().await;
         loop {
             let ended = self.journal.remove_ended_records(DETACH_MAX)?;

@@ -2,10 +2,13 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use axum::routing::post;
 use futures::stream::{BoxStream, TryStreamExt};
-use holdfast_api::v1::{self, gateway_server, session_request};
+use holdfast_api::gateway::REPORT_BYTES_MAX;
+use holdfast_api::v1::gateway_server::{self, Gateway as _, GatewayServer};
+use holdfast_api::v1::{self, session_request};
 use holdfast_egress::{Event, Gateway, Hello, Responses, Term, may_serve_agents, record};
 use holdfast_raft::Node;
 use holdfast_statemachine::session::{Liveness, PutSessions};
@@ -13,13 +16,16 @@ use holdfast_statemachine::{Action, Ledger, Mode};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::agents::authorize_agent;
+use super::agents::{LastSeen, authorize_agent};
 use super::status::{invalid, refused, unavailable};
+use super::unbuffered;
 use crate::auth::{Audit, Caller, Role};
 use crate::wire::Invalid;
 
+pub const SESSION_PATH: &str = "/holdfast.v1.Gateway/Session";
 /// How long an agent may take to send its `Hello`.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// The capacities of the queue to the leader term's task, and of the queue to each agent.
@@ -41,6 +47,7 @@ pub struct GatewayService {
     /// The gateway, or why this replica has none.
     gateway: Result<Arc<Gateway>, &'static str>,
     leading: watch::Receiver<TermSender>,
+    last_seen: Arc<LastSeen>,
 }
 
 impl GatewayService {
@@ -49,6 +56,7 @@ impl GatewayService {
         node: Node,
         mode: Option<Mode>,
         gateway: Option<Arc<Gateway>>,
+        last_seen: Arc<LastSeen>,
     ) -> (GatewayService, impl Future<Output = ()>) {
         let served = gateway.clone().ok_or(match mode {
             Some(Mode::Antrea) => "the controller runs in antrea mode, where Antrea's agents host egress IPs",
@@ -56,9 +64,20 @@ impl GatewayService {
         });
         let (sender, leading) = watch::channel(None);
         (
-            GatewayService { node: node.clone(), gateway: served, leading },
+            GatewayService { node: node.clone(), gateway: served, leading, last_seen },
             Box::pin(run_leader_terms(node, gateway, sender)),
         )
+    }
+
+    /// Adds the service. Sessions get a route of their own, which takes precedence over tonic's wildcard.
+    pub fn add_routes(self, routes: Routes) -> Routes {
+        let service = Arc::new(self);
+        let routes = routes.add_service(GatewayServer::from_arc(service.clone()));
+
+        let session = async move |request: axum::extract::Request| {
+            unbuffered::encode_response(service.session(unbuffered::decode_request(request, REPORT_BYTES_MAX)).await)
+        };
+        routes.into_axum_router().route(SESSION_PATH, post(session)).into()
     }
 
     /// Sends a query to the term's task, and waits for its response.
@@ -141,12 +160,16 @@ async fn forward_reports(
     hello: Hello,
     mut requests: Streaming<v1::SessionRequest>,
     responses: Responses,
+    last_seen: Arc<LastSeen>,
 ) -> Option<()> {
     let term = tokio::select! {
         term = leading.wait_for(Option::is_some) => term.ok()?.clone()?,
         () = responses.closed() => return None,
     };
-    let (node, stream, is_open) = (hello.agent.node.clone(), rand::random(), responses.downgrade());
+
+    let agent = hello.agent.clone();
+    let stream = rand::random();
+    let is_open = responses.downgrade();
     term.send(Event::Opened { hello, stream, responses }).await.ok()?;
     loop {
         let request = tokio::select! {
@@ -155,11 +178,17 @@ async fn forward_reports(
         };
         let Some(request) = request else { break };
         if let Some(session_request::Request::Report(mut report)) = request.request {
+            if !last_seen.try_record_report(&agent, Instant::now()) {
+                break;
+            }
+
             sanitize_report(&mut report);
-            term.send(Event::Received { node: node.clone(), stream, report: Some(Box::new(report)) }).await.ok()?;
+            term.send(Event::Received { node: agent.node.clone(), stream, report: Some(Box::new(report)) })
+                .await
+                .ok()?;
         }
     }
-    term.send(Event::Received { node, stream, report: None }).await.ok()
+    term.send(Event::Received { node: agent.node, stream, report: None }).await.ok()
 }
 
 /// Truncates a report's texts and strips control characters, because they may end up in a status.
@@ -206,7 +235,7 @@ impl gateway_server::Gateway for GatewayService {
             node_uid: caller.node_uid.clone(),
             is_fresh: self.leading.borrow().is_some(),
         };
-        tokio::spawn(forward_reports(self.leading.clone(), hello, requests, responses));
+        tokio::spawn(forward_reports(self.leading.clone(), hello, requests, responses, self.last_seen.clone()));
         let responses: Self::SessionStream = Box::pin(ReceiverStream::new(unsent).map_ok(|response| *response));
         Ok(Response::new(responses))
     }

@@ -29,6 +29,7 @@ mod same_cluster;
 mod set_aside;
 mod status;
 mod transport;
+mod unbuffered;
 mod usage;
 mod views;
 mod watch;
@@ -42,11 +43,9 @@ use std::time::{Duration, Instant};
 use axum::middleware;
 use futures::future::BoxFuture;
 use holdfast_api::FILE_DESCRIPTOR_SET;
-use holdfast_api::gateway::REPORT_BYTES_MAX;
 use holdfast_api::tls::Credentials;
 use holdfast_api::v1::agent_server::AgentServer;
 use holdfast_api::v1::cluster_server::ClusterServer;
-use holdfast_api::v1::gateway_server::GatewayServer;
 use holdfast_api::v1::ledger_server::LedgerServer;
 use holdfast_raft::Node;
 use tokio::net::TcpListener;
@@ -57,7 +56,7 @@ use tonic_health::server::HealthReporter;
 pub use crate::auth as access;
 use crate::auth::Guard;
 use crate::threads::Threads;
-use agents::AgentService;
+use agents::{AgentService, LastSeen};
 use cluster::ClusterService;
 use gateway::GatewayService;
 pub use holdfast_egress::{Gateway, GatewayOptions, LEASE_MAX};
@@ -112,15 +111,16 @@ async fn serve_node(
     shutdown: impl Future<Output = ()> + Send,
 ) -> Result<(), ServeError> {
     let peers = node.peer_service();
-    let agents = AgentService::new(node.clone(), kubernetes.clone());
+    let last_seen = Arc::<LastSeen>::default();
+    let agents = AgentService::new(node.clone(), kubernetes.clone(), last_seen.clone());
     let (housekeeping, agents) = (agents.background_task(), AgentServer::new(agents));
     let (bridged, gateway) = kubernetes.as_ref().map(|it| (it.mode, it.gateway.clone())).unzip();
     let threads = gateway.iter().flatten().next().map(|_| Threads::start("gateway", 1)).transpose()?;
-    let (gateway, leading) = GatewayService::new(node.clone(), bridged, gateway.flatten());
+    let (gateway, leading) = GatewayService::new(node.clone(), bridged, gateway.flatten(), last_seen);
     // No other task may delay the renewal of leases.
     let leading = async { if let Some(threads) = &threads { threads.run(leading).await } else { leading.await } };
-    let gateway = GatewayServer::new(gateway).max_decoding_message_size(REPORT_BYTES_MAX);
-    let more = |routes: Routes| routes.add_service(peers).add_service(agents).add_service(gateway);
+
+    let more = |routes: Routes| gateway.add_routes(routes.add_service(peers).add_service(agents));
     // The streams of agents never end by themselves. They end with `leading`.
     let shutdown = async {
         tokio::select! {

@@ -20,6 +20,7 @@ use tonic::transport::{Error, Server};
 
 use super::Security;
 use super::connections::{Connection, accept_connections};
+use super::gateway::SESSION_PATH;
 use crate::threads::Threads;
 
 /// Concurrent RPCs on one connection.
@@ -51,11 +52,11 @@ struct AgentThreads {
 
 impl AgentThreads {
     fn start() -> std::io::Result<AgentThreads> {
-        let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
+        let count = std::thread::available_parallelism().map_or(1, NonZero::get).div_ceil(2);
         Ok(AgentThreads {
-            connections: Threads::start("agents", cores)?,
-            handshakes: Threads::start("handshakes", cores.div_ceil(2))?,
-            calls: Threads::start("calls", cores.div_ceil(2))?,
+            connections: Threads::start("agents", count)?,
+            handshakes: Threads::start("handshakes", count)?,
+            calls: Threads::start("calls", count)?,
         })
     }
 
@@ -68,7 +69,7 @@ impl AgentThreads {
 
 /// Handles every call but a gateway session on this runtime.
 async fn dispatch_to_runtime(State(runtime): State<Handle>, request: Request, next: Next) -> Response {
-    if request.uri().path() == "/holdfast.v1.Gateway/Session" {
+    if request.uri().path() == SESSION_PATH {
         return next.run(request).await;
     }
     let mut call = JoinSet::new();

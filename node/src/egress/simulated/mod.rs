@@ -74,7 +74,9 @@ pub fn run_simulated_agent(mut machine: Machine) -> Pin<Box<dyn Future<Output = 
 async fn run_ipam(controller: &Controller, adds: &[Add], observed: &RefCell<Observed>) {
     let (mut list_due, mut attached) = (Instant::now(), 0);
     loop {
-        if let Ok(listed) = controller.heartbeat((Instant::now() < list_due).then_some(attached), &[]).await {
+        let expected = (Instant::now() < list_due).then_some(attached);
+        let can_skip = expected == Some(adds.len()) && controller.is_heartbeat_redundant(attached);
+        if !can_skip && let Ok(listed) = controller.heartbeat(expected, &[]).await {
             list_due = listed.map_or(list_due, |_| Instant::now() + LIST_INTERVAL);
             while attached < adds.len() && controller.attach(&adds[attached], false).await.is_ok() {
                 attached += 1;

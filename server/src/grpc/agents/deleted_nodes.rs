@@ -1,4 +1,6 @@
 //! Removes the agent of a deleted Node once it is silent, which ends that Node's attachments (R21.24).
+//!
+//! An agent that the ledger has removed for any reason must register again, so it may no longer skip heartbeats.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -23,6 +25,12 @@ pub async fn remove_silent_agents(node: Node, last_seen: Arc<LastSeen>) {
             leading_since = Instant::now();
             continue;
         };
+
+        node.read(|ledger| {
+            let agents = ledger.tables().agents();
+            last_seen.revoke_skipping(|name, boot| agents.get(name).is_some_and(|row| row.boot == *boot));
+        });
+
         let (agents, silence) =
             node.read(|it| (agents_of_deleted_nodes(it), last_seen::heartbeat_timeout(it.tables().agents().len())));
         let is_silent =

@@ -29,8 +29,23 @@ struct Term {
     number: u64,
     /// Counts as a heartbeat of every recorded agent, which may have been in contact with the previous leader.
     began: Instant,
-    /// The boot and the time of the last heartbeat of each Node.
-    last_heartbeats: HashMap<Name, (Name, Instant)>,
+    last_heartbeats: HashMap<Name, Heartbeat>,
+}
+
+/// The last accepted heartbeat of a Node.
+struct Heartbeat {
+    boot: Name,
+    at: Instant,
+    skipping: Skipping,
+}
+
+/// Whether an agent may skip heartbeats, because its reports on the gateway's stream count instead.
+#[derive(Clone, Copy, PartialEq)]
+enum Skipping {
+    Off,
+    Allowed,
+    /// The agent does not know yet that it must call again.
+    Revoked,
 }
 
 impl Term {
@@ -58,7 +73,43 @@ impl LastSeen {
     pub fn is_silent(&self, term_number: u64, node: &Name, silence: Duration, now: Instant) -> bool {
         let mut term = self.0.lock();
         let term = Term::get_or_start(&mut term, term_number, now);
-        now.saturating_duration_since(term.last_heartbeats.get(node).map_or(term.began, |(_, at)| *at)) >= silence
+        now.saturating_duration_since(term.last_heartbeats.get(node).map_or(term.began, |it| it.at)) >= silence
+    }
+
+    /// Lets the reports of a Node's stream count as heartbeats, until its next call.
+    pub fn allow_skipping(&self, node: &Name) {
+        let mut term = self.0.lock();
+        if let Some(last) = term.as_mut().and_then(|term| term.last_heartbeats.get_mut(node)) {
+            last.skipping = Skipping::Allowed;
+        }
+    }
+
+    /// Ends the skipping of the agents that are not `recorded` with their boot ID, as after a Node is fenced.
+    pub fn revoke_skipping(&self, is_recorded: impl Fn(&Name, &Name) -> bool) {
+        let mut term = self.0.lock();
+        for (node, last) in term.iter_mut().flat_map(|term| &mut term.last_heartbeats) {
+            if last.skipping == Skipping::Allowed && !is_recorded(node, &last.boot) {
+                last.skipping = Skipping::Revoked;
+            }
+        }
+    }
+
+    /// Records a report of the gateway's stream. Returns `false` once after a revocation: the stream must then end, which
+    /// makes the agent call again.
+    pub fn try_record_report(&self, agent: &PutAgent, now: Instant) -> bool {
+        let mut term = self.0.lock();
+        let last = term.as_mut().and_then(|term| term.last_heartbeats.get_mut(&agent.node));
+        let Some(last) = last.filter(|it| it.boot == agent.boot) else { return true };
+
+        match last.skipping {
+            Skipping::Off => {}
+            Skipping::Allowed => last.at = now,
+            Skipping::Revoked => {
+                last.skipping = Skipping::Off;
+                return false;
+            }
+        }
+        true
     }
 
     /// Records a heartbeat. Returns `false` instead if another agent of the Node may be alive. `is_recorded` says
@@ -79,15 +130,17 @@ impl LastSeen {
             if term.last_heartbeats.len() == term.last_heartbeats.capacity()
                 && !term.last_heartbeats.contains_key(&agent.node)
             {
-                term.last_heartbeats.retain(|_, (_, at)| is_recent(*at));
+                term.last_heartbeats.retain(|_, it| is_recent(it.at));
             }
             let is_taken =
-                term.last_heartbeats.get(&agent.node).is_some_and(|(boot, at)| *boot != agent.boot && is_recent(*at));
+                term.last_heartbeats.get(&agent.node).is_some_and(|it| it.boot != agent.boot && is_recent(it.at));
             if is_taken || (is_recorded.is_some() && is_recent(term.began)) {
                 return false;
             }
         }
-        term.last_heartbeats.insert(agent.node.clone(), (agent.boot.clone(), now));
+
+        let heartbeat = Heartbeat { boot: agent.boot.clone(), at: now, skipping: Skipping::Off };
+        term.last_heartbeats.insert(agent.node.clone(), heartbeat);
         true
     }
 }
@@ -112,4 +165,29 @@ fn another_boot_waits_until_the_recorded_one_is_silent() {
             "{boot} at {second} s"
         );
     }
+}
+
+#[test]
+fn reports_keep_a_node_alive_only_while_its_boot_may_skip_heartbeats() {
+    let last_seen = LastSeen::default();
+    let start = Instant::now();
+    let silence = heartbeat_timeout(5_000);
+    let node = Name::from("n");
+    let agent = |boot: &str| PutAgent { node: node.clone(), machine: "m".into(), boot: boot.into() };
+    let report = |boot, timeouts| {
+        let now = start + silence * timeouts;
+        let may_continue = last_seen.try_record_report(&agent(boot), now);
+        (may_continue, last_seen.is_silent(1, &node, silence, now))
+    };
+    assert!(last_seen.try_record_heartbeat(1, &agent("a"), Some(true), silence, start));
+    assert_eq!(report("a", 1), (true, true));
+
+    last_seen.allow_skipping(&node);
+    last_seen.revoke_skipping(|_, boot| boot == "a");
+    assert_eq!(report("b", 1), (true, true));
+    assert_eq!(report("a", 1), (true, false));
+
+    last_seen.revoke_skipping(|_, _| false);
+    assert_eq!(report("a", 2), (false, true));
+    assert_eq!(report("a", 2), (true, true));
 }

@@ -11,6 +11,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use holdfast_api::pace::IPAM_HEARTBEAT;
 use holdfast_api::v1;
 use holdfast_api::v1::agent_server::Agent;
 use holdfast_bridge::pods::{PodView, Unserved};
@@ -31,7 +32,7 @@ use super::status::{self, invalid, refused, unavailable};
 use crate::auth::{Audit, Caller, Role};
 use crate::wire::Invalid;
 use ipam_claims::VmInterface;
-use last_seen::LastSeen;
+pub use last_seen::LastSeen;
 
 /// How long one Attach waits for a pending allocation. The agent then retries, and so detects a hung leader.
 const ATTACH_WAIT: Duration = Duration::from_secs(2);
@@ -146,8 +147,8 @@ fn check_node_uid(node: &Node, caller: &Caller, name: &Name) -> Result<(), Statu
 }
 
 impl AgentService {
-    pub fn new(node: Node, kubernetes: Option<Kubernetes>) -> AgentService {
-        AgentService { node, kubernetes, last_seen: Arc::default() }
+    pub fn new(node: Node, kubernetes: Option<Kubernetes>, last_seen: Arc<LastSeen>) -> AgentService {
+        AgentService { node, kubernetes, last_seen }
     }
 
     /// The service's background task. It never ends.
@@ -398,16 +399,25 @@ impl Agent for AgentService {
             messages::sanitize_problems(request.get_ref()),
             Instant::now(),
         );
-        Ok(Response::new(self.node.read(|ledger| {
+
+        let response = self.node.read(|ledger| {
             let here = || ledger.tables().attachments_on(&call.agent.node);
             let listed = is_first || request.get_ref().recorded != Some(here().count() as u64);
             let attachments = if listed { here().map(messages::encode_attachment).collect() } else { Vec::new() };
-            let pause_ms = last_seen::heartbeat_interval(ledger.tables().agents().len())
-                .as_millis()
-                .try_into()
-                .unwrap_or(u32::MAX);
-            v1::HeartbeatResponse { listed, attachments, pause_ms }
-        })))
+            let pause = last_seen::heartbeat_interval(ledger.tables().agents().len());
+            v1::HeartbeatResponse {
+                listed,
+                attachments,
+                pause_ms: pause.as_millis().try_into().unwrap_or(u32::MAX),
+                // An agent that skips calls learns later of changes to its attachments, so only a busy leader allows it.
+                counts_session_heartbeats: pause > IPAM_HEARTBEAT || holdfast_egress::simulates_large_cluster(),
+            }
+        });
+
+        if response.counts_session_heartbeats {
+            self.last_seen.allow_skipping(&call.agent.node);
+        }
+        Ok(Response::new(response))
     }
 
     async fn attach(&self, request: Request<v1::AttachRequest>) -> Result<Response<v1::AttachResponse>, Status> {

@@ -57,6 +57,22 @@ pub fn a_node_stays_ready_gets_routes_at_once_and_takes_over(lab: &mut Lab) {
     cut.mend();
 }
 
+/// The agent asks for its attachments only once a minute, which is longer than the lab waits.
+pub fn an_agent_that_skips_heartbeats_registers_again_after_a_fence(lab: &mut Lab) {
+    lab.replicas.set_idling(true);
+    lab.main_egress_on(1);
+    // One IPAM heartbeat falls into this time, and its response allows skipping.
+    lab.agent(1).expect_renewals(8);
+
+    lab.objects.set_ready(1, "False");
+    let find_node = || lab.replicas.nodes().into_iter().find(|it| it.name == "node1").expect("it is declared");
+    until("node1 is not ready", || lab.replicas.holdfast("node list"), |list| list.contains("NotReady"));
+    lab.replicas.holdfast("node fence node1");
+
+    until("the agent is registered again", find_node, |node| node.agent);
+    lab.objects.set_ready(1, "True");
+}
+
 /// The ledger does not tell the new leader that node2 hosts anything.
 fn keep_a_static_address_while_idling_begins(lab: &mut Lab) {
     let addresses = ["10.88.50.3", "fd88::50:3"].map(ip);

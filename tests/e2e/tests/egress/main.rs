@@ -108,6 +108,7 @@ const FAILOVER: &[Case<Lab>] = &[
     case!(leases::placements_stay_when_half_of_the_agents_vanish),
     case!(leases::wrong_clocks_lengthen_no_lease),
     case!(idle::a_node_stays_ready_gets_routes_at_once_and_takes_over),
+    case!(idle::an_agent_that_skips_heartbeats_registers_again_after_a_fence),
     case!(outages::no_packet_is_lost_without_the_controller),
     case!(outages::a_node_that_is_cut_off_during_an_outage_loses_its_addresses),
     case!(outages::with_most_witnesses_dead_an_address_waits_for_an_operator),
