@@ -46,6 +46,8 @@ pub struct Rest {
 pub struct Failover {
     /// Until the last agent had a session with the next leader.
     pub back: Duration,
+    /// Until the last agent had that leader's routes.
+    pub routed: Duration,
     pub harm: Harm,
 }
 
@@ -167,12 +169,15 @@ impl Cluster {
         self.until("the next leader has sent all routes", killed, |all| all.listed == all.running)?;
         self.settle()?;
         // An agent that has lost its session again meanwhile was not back before.
-        let back = self.summary()?.last_joined.context("no agent has a session")?.duration_since(killed)?;
+        let all = self.summary()?;
+        let back = all.last_joined.context("no agent has a session")?.duration_since(killed)?;
+        let routed = all.last_listed.context("no agent has routes")?.duration_since(killed)?;
+
         self.replicas.restart_killed()?;
         let is_connected = |it: &Replicas| Ok(it.count_open_files(leader)? >= self.plan.shape.nodes as usize);
         self.replicas.wait_until("the agents connect to the restarted replica", self.plan.patience, is_connected)?;
         self.settle()?;
-        Ok(Failover { back, harm: self.harm()?.since(before) })
+        Ok(Failover { back, routed, harm: self.harm()?.since(before) })
     }
 
     fn settle(&mut self) -> Result<()> {

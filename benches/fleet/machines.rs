@@ -87,6 +87,7 @@ pub struct Summary {
     pub lapses: u64,
     pub taken: u64,
     pub last_joined: Option<SystemTime>,
+    pub last_listed: Option<SystemTime>,
     pub last_rerouted: Option<SystemTime>,
     /// Why one of the agents has no session.
     pub refusal: Option<String>,
@@ -107,6 +108,7 @@ impl Summary {
             lapses: seen.lapses(),
             taken: seen.taken,
             last_joined: seen.joined,
+            last_listed: seen.listed,
             last_rerouted: seen.rerouted,
             refusal: seen.refusal(),
         }
@@ -124,6 +126,7 @@ impl Summary {
         self.lapses += other.lapses;
         self.taken += other.taken;
         self.last_joined = self.last_joined.max(other.last_joined);
+        self.last_listed = self.last_listed.max(other.last_listed);
         self.last_rerouted = self.last_rerouted.max(other.last_rerouted);
         self.refusal = self.refusal.take().or(other.refusal);
     }

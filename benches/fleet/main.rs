@@ -147,7 +147,11 @@ fn main() -> Result<()> {
         [(0, format!("The leader of {size} agents is killed")), (2, "The same beside two busy loops".to_owned())]
     {
         let failover = cluster.kill_leader(busy_loops)?;
-        options.row(&case, &format!("all are back in {:.1} s; {}", failover.back.as_secs_f64(), failover.harm))?;
+        let [back, routed] = [failover.back, failover.routed].map(|time| time.as_secs_f64());
+        options.row(
+            &case,
+            &format!("all are back in {back:.1} s, and have their routes in {routed:.1} s; {}", failover.harm),
+        )?;
     }
     Ok(())
 }

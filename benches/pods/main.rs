@@ -8,6 +8,8 @@
 //! Each IPAM plugin runs under the bridge plugin. Holdfast's times include the reservation and `holdfast-announce`.
 //! While many sandboxes start, every process waits for a CPU, so `/bin/true` is timed before each call as a baseline.
 
+mod at_rest;
+
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
@@ -35,6 +37,9 @@ struct Options {
     /// How many Nodes are simulated
     #[arg(long, default_value_t = 64)]
     nodes: usize,
+    /// Measure instead the CPU and memory of idle replicas and agents
+    #[arg(long)]
+    at_rest: bool,
     /// Cargo passes this
     #[arg(long, hide = true)]
     bench: bool,
@@ -42,6 +47,10 @@ struct Options {
 
 fn main() -> ExitCode {
     let options = Options::parse();
+    if options.at_rest {
+        return lan::run(at_rest::measure);
+    }
+
     lan::run(async |directory| measure(options, directory).await)
 }
 
