@@ -52,11 +52,11 @@ struct AgentThreads {
 
 impl AgentThreads {
     fn start() -> std::io::Result<AgentThreads> {
-        let count = std::thread::available_parallelism().map_or(1, NonZero::get).div_ceil(2);
+        let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
         Ok(AgentThreads {
-            connections: Threads::start("agents", count)?,
-            handshakes: Threads::start("handshakes", count)?,
-            calls: Threads::start("calls", count)?,
+            connections: Threads::start("agents", cores)?,
+            handshakes: Threads::start("handshakes", cores.div_ceil(2))?,
+            calls: Threads::start("calls", cores.div_ceil(2))?,
         })
     }
 
