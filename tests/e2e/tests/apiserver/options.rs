@@ -209,7 +209,7 @@ fn the_chart_has_agents_with_their_own_values() {
     let pod = &agents["spec"]["template"]["spec"];
     assert!(pod["nodeSelector"]["disk"].is_null(), "every Node needs an agent");
     assert!(pod["volumes"].as_array().expect("a list").iter().any(|it| it["hostPath"]["path"] == "/cni"), "{pod}");
-    
+
     let changed = by_helm("other", &[values[0], values[1], "--set=agent.networks.lan\\.conflist=changed"]);
     let changed = &changed[&("DaemonSet".to_owned(), "holdfast-agent".to_owned())];
     assert_ne!(changed["spec"]["template"], agents["spec"]["template"], "new networks roll the agents");
