@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, Id};
 use tokio::sync::oneshot::{self, error::TryRecvError};
+use tokio::task::yield_now;
 
 const PERIOD: Duration = Duration::from_millis(50);
 
@@ -50,6 +51,15 @@ impl LagMonitor {
     pub fn max_lag(&self, now: Instant) -> Duration {
         let mut all = self.0.lock();
         all.values_mut().map(|it| it.measure_lag(now)).max().unwrap_or_default()
+    }
+
+    /// Waits until each runtime has run the tasks that are ready now, and has polled the network.
+    pub async fn await_ready_tasks(&self) {
+        let probes: Vec<_> = self.0.lock().values().map(|it| it.runtime.spawn(yield_now())).collect();
+        for probe in probes {
+            // It fails only on a runtime that has shut down, and so has no tasks.
+            drop(probe.await);
+        }
     }
 }
 

@@ -26,6 +26,7 @@
 //! | `coordinator`, `renewer` | the engines: assignment and failure detection, and lease renewal |
 //! | `lag_monitor`, `gateway` | the lag of the agents' streams, and the state that outlives a term |
 //! | `streams`, `recorder` | channels to the agents, and Raft proposals |
+//! | `responder` | the order in which the agents get their responses |
 //! | `term` | runs the engines for one Raft term |
 //!
 //! The modules up to the engines read no clock, do no I/O, and give the same outputs for the same inputs and seed.
@@ -53,6 +54,7 @@ mod ports;
 mod recorder;
 #[doc(hidden)]
 mod renewer;
+mod responder;
 mod routed_pod;
 mod routes;
 mod sessions;

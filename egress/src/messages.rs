@@ -58,7 +58,7 @@ pub struct Turn {
     /// Read *after* the batch, so that its leases were armed before any later leader's election.
     pub is_leader: bool,
     pub wall_clock: Millis,
-    /// The longest time that heartbeats may have waited unread before the coordinator's queue.
+    /// The longest time that heartbeats may have waited unread, or the requests for them unsent.
     pub lag: Duration,
 }
 

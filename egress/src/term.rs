@@ -1,11 +1,9 @@
 //! The runtime of one Raft term. The renewer runs on the caller's thread, and the coordinator on one of its own.
 
-use std::collections::HashMap;
+use std::pin::pin;
 use std::sync::Arc;
-use std::time::{Instant, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
-use holdfast_api::v1::session_response::Response;
-use holdfast_api::{refused, v1};
 use holdfast_raft::Node;
 use holdfast_statemachine::Revision;
 use tokio::sync::{Notify, mpsc, watch};
@@ -19,7 +17,8 @@ use crate::messages::{Input, Output, Proposal, Rows, StreamOutput, Turn};
 use crate::placements::Placements;
 use crate::recorder::propose;
 use crate::renewer::Renewer;
-use crate::streams::{Event, Responses};
+use crate::responder::Responder;
+use crate::streams::Event;
 use crate::watchlist::SMALL_CLUSTER;
 
 /// The most requests that wait for the coordinator. Half are reserved for renewals, and last 100 Nodes for minutes.
@@ -32,13 +31,6 @@ enum Request {
     Query(Box<dyn FnOnce(&Coordinator) + Send>),
 }
 
-/// The sending half of an agent's stream.
-struct Stream {
-    responses: Responses,
-    /// Whether the last grant has made the agent idle, and no heartbeat was requested since.
-    is_idle: bool,
-}
-
 /// The gateway during one Raft term in which this replica leads.
 #[derive(Clone)]
 pub struct Term {
@@ -47,6 +39,8 @@ pub struct Term {
     gateway: Arc<Gateway>,
     /// The coordinator has handled all inputs that arrived before this time.
     caught_up: watch::Sender<Instant>,
+    /// The time since which the oldest order for an idle agent has waited to be sent.
+    backlog_since: watch::Sender<Option<Instant>>,
     /// Makes the coordinator read its queue before the next tick.
     urgent_request: Arc<Notify>,
 }
@@ -55,7 +49,14 @@ impl Term {
     /// Creates a term, which does nothing until it is run. The ledger must satisfy
     /// [`may_serve_agents`](crate::may_serve_agents).
     pub fn new(node: Node, number: u64, gateway: Arc<Gateway>) -> Term {
-        Term { node, number, gateway, caught_up: watch::Sender::new(Instant::now()), urgent_request: Arc::default() }
+        Term {
+            node,
+            number,
+            gateway,
+            caught_up: watch::Sender::new(Instant::now()),
+            backlog_since: watch::Sender::new(None),
+            urgent_request: Arc::default(),
+        }
     }
 
     /// Runs until it is dropped. It outlasts a lost quorum, after which the replica may lead the same term again.
@@ -84,32 +85,41 @@ impl Term {
         requests: mpsc::Sender<Request>,
         mut outputs: mpsc::UnboundedReceiver<(u64, StreamOutput)>,
     ) -> Option<()> {
-        let (mut renewer, mut streams) = (Renewer::new(self.gateway.options.lease), HashMap::new());
+        let mut renewer = Renewer::new(self.gateway.options.lease);
+        let mut responder = Responder::default();
+        let mut connections_ready = pin!(self.gateway.lag_monitor.await_ready_tasks());
         loop {
+            let backlog_since = responder.backlog_since();
+            self.backlog_since.send_if_modified(|it| std::mem::replace(it, backlog_since) != backlog_since);
+
             let event = tokio::select! {
                 Some(event) = events.recv() => event,
                 output = outputs.recv() => {
                     let (stream, output) = output?;
                     renewer.handle_output(stream, &output);
-                    self.send_output(&mut streams, stream, output);
+                    self.send_output(&mut responder, stream, output);
+                    continue;
+                }
+                () = &mut connections_ready, if backlog_since.is_some() => {
+                    responder.send_batch();
+                    connections_ready.set(self.gateway.lag_monitor.await_ready_tasks());
                     continue;
                 }
             };
 
             // The heartbeats of idle agents wait for a tick, because waking a thread costs more than handling one.
-            let can_wait =
-                matches!(&event, Event::Received { stream, .. } if streams.get(stream).is_some_and(|it| it.is_idle));
+            let can_wait = matches!(&event, Event::Received { stream, .. } if responder.may_delay_heartbeat(*stream));
 
             let mut renewal = None;
             let request = match event {
                 Event::Opened { hello, stream, responses } => {
-                    streams.insert(stream, Stream { responses, is_idle: false });
+                    responder.add_stream(stream, responses);
                     Request::Input(Input::Opened { stream, hello })
                 }
                 Event::Received { node, stream, report: Some(report) } => {
                     renewal = renewer.begin_renewal(stream, &report, Instant::now()).map(|it| (stream, it));
-                    if !streams.contains_key(&stream) || (renewal.is_none() && requests.capacity() < QUEUE_MAX / 2) {
-                        streams.remove(&stream);
+                    if !responder.has_stream(stream) || (renewal.is_none() && requests.capacity() < QUEUE_MAX / 2) {
+                        responder.close_stream(stream);
                         continue;
                     }
                     Request::Input(Input::Heartbeat { node, stream, report, is_renewed: renewal.is_some() })
@@ -134,33 +144,22 @@ impl Term {
             if let Some((stream, renewal)) = renewal
                 && let Some(grant) = renewer.finish_renewal(renewal, self.is_leader(), caught_up, Instant::now())
             {
-                self.send_output(&mut streams, stream, StreamOutput::Order(Box::new(grant)));
+                self.send_output(&mut responder, stream, StreamOutput::Order(Box::new(grant)));
             }
         }
     }
 
-    fn send_output(&self, streams: &mut HashMap<u64, Stream>, stream: u64, output: StreamOutput) {
-        let response = match output {
-            StreamOutput::Welcome(welcome) => Ok(Response::Welcome(welcome)),
-            StreamOutput::Refuse(why) => Err(refused(&why)),
-            StreamOutput::Order(order) => {
-                self.gateway.metrics.renewals.inc_by((order.lease != 0).into());
-                if let Some(stream) = streams.get_mut(&stream)
-                    && (order.lease != 0 || order.report_now)
-                {
-                    stream.is_idle = order.idle_ms != 0;
-                }
-                Ok(Response::Order(*order))
-            }
-            StreamOutput::Close => return drop(streams.remove(&stream)),
-            StreamOutput::Delegate { .. } | StreamOutput::RevokeDelegation => return,
-        };
-        let is_last = response.is_err();
-        let response = response.map(|it| Box::new(v1::SessionResponse { response: Some(it) }));
-        // An agent that misses an order has to start a new stream.
-        if streams.get(&stream).is_some_and(|it| it.responses.try_send(response).is_err()) || is_last {
-            streams.remove(&stream);
+    fn send_output(&self, responder: &mut Responder, stream: u64, output: StreamOutput) {
+        if matches!(&output, StreamOutput::Order(order) if order.lease != 0) {
+            self.gateway.metrics.renewals.inc();
         }
+        responder.handle_output(stream, output, Instant::now());
+    }
+
+    /// The longest time for which a heartbeat may have waited to be read, or the request for one to be sent.
+    fn measure_lag(&self, now: Instant) -> Duration {
+        let of_backlog = self.backlog_since.borrow().map_or(Duration::ZERO, |since| now - since);
+        self.gateway.lag_monitor.max_lag(now).max(of_backlog)
     }
 
     /// Ends when the renewer does.
@@ -205,7 +204,7 @@ impl Term {
                 node.read(|ledger| coordinator.read_ledger(ledger));
             }
             let wall_clock = to_millis(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default());
-            let turn = Turn { now, is_leader: self.is_leader(), wall_clock, lag: gateway.lag_monitor.max_lag(now) };
+            let turn = Turn { now, is_leader: self.is_leader(), wall_clock, lag: self.measure_lag(now) };
             for output in coordinator.finish_turn(turn) {
                 self.execute_output(output, &outputs, &mut proposals);
             }

@@ -1,0 +1,202 @@
+//! Sends responses on the agents' streams. Those for idle agents wait in a backlog, so that renewals overtake them.
+//!
+//! One turn of the coordinator can have an order for each of thousands of idle agents. Each order wakes a task on the
+//! runtime of the connections, which runs its tasks in order. On a busy machine, a renewal behind all of them would
+//! come after the timeout of its stream.
+
+use std::collections::{HashMap, VecDeque};
+use std::time::Instant;
+
+use holdfast_api::v1::session_response::Response;
+use holdfast_api::{refused, v1};
+use tonic::Status;
+
+use crate::messages::StreamOutput;
+use crate::streams::Responses;
+
+/// The most idle agents that are served at a time.
+const BATCH_MAX: usize = 64;
+
+#[derive(Default)]
+pub struct Responder {
+    streams: HashMap<u64, Stream>,
+    /// The streams that have queued orders, each with the time of its first one.
+    backlog: VecDeque<(u64, Instant)>,
+}
+
+struct Stream {
+    responses: Responses,
+    /// Whether the last grant has made the agent idle.
+    is_idle: bool,
+    /// Whether a heartbeat was requested since that grant.
+    is_polled: bool,
+    queued: Vec<v1::NodeOrder>,
+}
+
+impl Responder {
+    pub fn add_stream(&mut self, stream: u64, responses: Responses) {
+        self.streams.insert(stream, Stream { responses, is_idle: false, is_polled: false, queued: Vec::new() });
+    }
+
+    pub fn has_stream(&self, stream: u64) -> bool {
+        self.streams.contains_key(&stream)
+    }
+
+    /// Whether the agent is idle, and nothing waits for its next heartbeat.
+    pub fn may_delay_heartbeat(&self, stream: u64) -> bool {
+        self.streams.get(&stream).is_some_and(|it| it.is_idle && !it.is_polled)
+    }
+
+    /// Ends a stream after its queued orders.
+    pub fn close_stream(&mut self, stream: u64) {
+        self.flush_stream(stream);
+        self.streams.remove(&stream);
+    }
+
+    pub fn handle_output(&mut self, stream: u64, output: StreamOutput, now: Instant) {
+        match output {
+            StreamOutput::Welcome(welcome) => self.send_response(stream, Ok(Response::Welcome(welcome))),
+            StreamOutput::Order(order) => self.handle_order(stream, *order, now),
+            StreamOutput::Refuse(why) => {
+                self.send_response(stream, Err(refused(&why)));
+                self.close_stream(stream);
+            }
+            StreamOutput::Close => self.close_stream(stream),
+            StreamOutput::Delegate { .. } | StreamOutput::RevokeDelegation => {}
+        }
+    }
+
+    /// The time since which the oldest order has waited. `None` without a backlog.
+    pub fn backlog_since(&self) -> Option<Instant> {
+        self.backlog.front().map(|(_, since)| *since)
+    }
+
+    /// Sends the orders of the idle agents that have waited longest.
+    pub fn send_batch(&mut self) {
+        for _ in 0..BATCH_MAX {
+            let Some((stream, _)) = self.backlog.pop_front() else { return };
+            self.flush_stream(stream);
+        }
+    }
+
+    fn handle_order(&mut self, id: u64, order: v1::NodeOrder, now: Instant) {
+        let Some(stream) = self.streams.get_mut(&id) else { return };
+
+        let was_idle = stream.is_idle;
+        if order.lease != 0 {
+            stream.is_idle = order.idle_ms != 0;
+            stream.is_polled = false;
+        }
+        stream.is_polled |= order.report_now;
+        stream.queued.push(order);
+
+        // An agent learns that it is idle from a grant, and until then it expects quick answers.
+        let can_wait = was_idle && stream.is_idle && stream.queued.len() < stream.responses.capacity();
+        if !can_wait {
+            self.flush_stream(id);
+        } else if stream.queued.len() == 1 {
+            self.backlog.push_back((id, now));
+        }
+    }
+
+    fn flush_stream(&mut self, stream: u64) {
+        let queued = self.streams.get_mut(&stream).map(|it| std::mem::take(&mut it.queued));
+        for order in queued.unwrap_or_default() {
+            self.send_response(stream, Ok(Response::Order(order)));
+        }
+    }
+
+    fn send_response(&mut self, stream: u64, response: Result<Response, Status>) {
+        let response = response.map(|it| Box::new(v1::SessionResponse { response: Some(it) }));
+
+        // An agent that misses an order has to start a new stream.
+        if self.streams.get(&stream).is_some_and(|it| it.responses.try_send(response).is_err()) {
+            self.streams.remove(&stream);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::mpsc::{Receiver, channel};
+
+    use super::*;
+
+    type Agent = Receiver<Result<Box<v1::SessionResponse>, Status>>;
+
+    const CAPACITY: usize = 8;
+
+    fn grant(number: u64, is_idle: bool) -> StreamOutput {
+        let idle_ms = if is_idle { 10_000 } else { 0 };
+        StreamOutput::Order(Box::new(v1::NodeOrder { number, lease: 1, idle_ms, ..Default::default() }))
+    }
+
+    fn poll(number: u64) -> StreamOutput {
+        StreamOutput::Order(Box::new(v1::NodeOrder { number, report_now: true, ..Default::default() }))
+    }
+
+    /// The numbers of the orders that have arrived.
+    fn receive(agent: &mut Agent) -> Vec<u64> {
+        let responses = std::iter::from_fn(|| agent.try_recv().ok()?.ok()?.response);
+        responses.filter_map(|it| if let Response::Order(order) = it { Some(order.number) } else { None }).collect()
+    }
+
+    fn connect(responder: &mut Responder, stream: u64, is_idle: bool) -> Agent {
+        let (responses, mut agent) = channel(CAPACITY);
+        responder.add_stream(stream, responses);
+        responder.handle_output(stream, grant(1, is_idle), Instant::now());
+        assert_eq!(receive(&mut agent), [1], "the first grant never waits");
+        agent
+    }
+
+    #[test]
+    fn a_renewal_overtakes_a_roll_call() {
+        let mut responder = Responder::default();
+        let mut idle: Vec<_> = (0..1_000).map(|stream| connect(&mut responder, stream, true)).collect();
+        let mut watched = connect(&mut responder, 1_000, false);
+
+        let now = Instant::now();
+        for stream in 0..1_000 {
+            responder.handle_output(stream, poll(2), now);
+        }
+        responder.handle_output(1_000, grant(2, false), now);
+        assert_eq!(receive(&mut watched), [2]);
+        assert!(idle.iter().all(Receiver::is_empty));
+        assert_eq!(responder.backlog_since(), Some(now));
+
+        responder.send_batch();
+        assert_eq!(idle.iter().position(Receiver::is_empty), Some(BATCH_MAX));
+
+        while responder.backlog_since().is_some() {
+            responder.send_batch();
+        }
+        assert!(idle.iter_mut().all(|agent| receive(agent) == [2]));
+    }
+
+    #[test]
+    fn queued_orders_precede_the_grant_that_ends_idleness_and_the_end_of_the_stream() {
+        for (last, expected) in [(grant(3, false), &[2, 3][..]), (StreamOutput::Close, &[2])] {
+            let mut responder = Responder::default();
+            let mut agent = connect(&mut responder, 1, true);
+            assert!(responder.may_delay_heartbeat(1));
+
+            responder.handle_output(1, poll(2), Instant::now());
+            assert!(!responder.may_delay_heartbeat(1));
+
+            responder.handle_output(1, last, Instant::now());
+            assert_eq!(receive(&mut agent), expected);
+        }
+    }
+
+    #[test]
+    fn the_stream_of_an_idle_agent_that_reads_nothing_ends() {
+        let mut responder = Responder::default();
+        let _agent = connect(&mut responder, 1, true);
+
+        for number in 0..=CAPACITY as u64 {
+            assert!(responder.has_stream(1));
+            responder.handle_output(1, grant(2 + number, true), Instant::now());
+        }
+        assert!(!responder.has_stream(1));
+    }
+}
