@@ -24,6 +24,7 @@ use std::time::{Duration, Instant};
 use holdfast_api::v1::{AgentId, PeerMessage};
 use holdfast_cni::Add;
 use tokio::sync::{mpsc, oneshot};
+use tokio::task::yield_now;
 use tokio::time::{sleep, sleep_until};
 
 pub use self::conntrack::Conntrack;
@@ -120,9 +121,13 @@ async fn run_gateway(controller: &Arc<Controller>, machine: Machine) -> io::Resu
             },
             () = sleep_until(due.unwrap_or_else(Instant::now).into()), if due.is_some() => {}
         }
+
+        // A real data plane also takes all waiting events before each pass, and never holds up a connection.
+        events.try_iter().for_each(|event| plane.handle_event(event, Instant::now()));
         if let Some(status) = plane.poll_status(Instant::now()) {
             drop(to_session.send(status));
         }
+        yield_now().await;
     }
 }
 

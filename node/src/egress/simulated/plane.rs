@@ -202,11 +202,9 @@ impl Plane {
 
     /// Imports the connections of the hosted IPs, and writes their SNAT rules.
     fn program_snat(&mut self) {
+        let routed_blocks = self.list_routed_blocks();
         for (address, claim) in self.claims.iter_mut().filter(|(_, it)| it.probed_until.is_none()) {
-            let source = address.to_string();
-            let mut routes = self.orders.routes.values().filter(|it| !self.orders.is_reassigned(*address, &it.egress));
-            let route = routes.find(|it| it.egress_node == self.node && it.source == source && it.shared_block != 0);
-            let routed_block = route.map_or(0, |it| it.shared_block);
+            let routed_block = routed_blocks.get(address).copied().unwrap_or(0);
 
             if let Some(pending) = claim.continuity.pending_import() {
                 let wanted: Vec<_> =
@@ -219,6 +217,19 @@ impl Plane {
             claim.continuity.record_used_block(block);
             self.conntrack.set_block(*address, block);
         }
+    }
+
+    /// The shared block that the routes name for each IP of this Node.
+    fn list_routed_blocks(&self) -> BTreeMap<IpAddr, u32> {
+        let mut blocks = BTreeMap::new();
+        for route in self.orders.routes.values().filter(|it| it.egress_node == self.node && it.shared_block != 0) {
+            if let Ok(source) = route.source.parse()
+                && !self.orders.is_reassigned(source, &route.egress)
+            {
+                blocks.entry(source).or_insert(route.shared_block);
+            }
+        }
+        blocks
     }
 
     fn is_rerouted(&self, route: &v1::PodRoute) -> bool {
