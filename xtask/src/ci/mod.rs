@@ -40,6 +40,9 @@ pub struct Ci {
     /// Start the full run from its first step, instead of resuming it
     #[arg(long, requires = "full")]
     restart: bool,
+    /// Run only this step of the full run, which then counts as passed when the run is resumed
+    #[arg(long, value_name = "NAME", requires = "full")]
+    step: Option<String>,
     /// Only print which steps would run
     #[arg(long)]
     dry_run: bool,
@@ -88,6 +91,14 @@ impl Ci {
         Ok(Progress::new(Some(file), requested_seed.unwrap_or_else(seed::generate)))
     }
 
+    fn select_steps<'a>(&self, steps: &'a [Step]) -> Result<&'a [Step]> {
+        let Some(name) = &self.step else { return Ok(steps) };
+
+        let names: Vec<&str> = steps.iter().map(|step| step.name.as_str()).collect();
+        let step = steps.iter().find(|step| step.name == *name);
+        step.map(std::slice::from_ref).with_context(|| format!("--step {name:?} is unknown: expected one of {names:?}"))
+    }
+
     fn run_steps(
         &self,
         sh: &Shell,
@@ -96,7 +107,7 @@ impl Ci {
         progress: &mut Progress,
         table: &mut Table,
     ) -> Result<()> {
-        for step in steps {
+        for step in self.select_steps(steps)? {
             // Files may be edited during a run, so each step records those that it starts with.
             let tree = Tree::of_working_tree(sh)?;
             match decide(sh, step, &tree, since, progress)? {
@@ -106,7 +117,7 @@ impl Ci {
                 Decision::Run => run_step(sh, step, tree, progress, table)?,
             }
         }
-        if self.dry_run {
+        if self.dry_run || self.step.is_some() {
             return Ok(());
         }
 

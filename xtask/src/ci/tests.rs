@@ -122,7 +122,7 @@ impl Repository {
     }
 }
 
-const FULL: Ci = Ci { full: true, since: None, restart: false, dry_run: false };
+const FULL: Ci = Ci { full: true, since: None, restart: false, step: None, dry_run: false };
 const BROKEN: &str = "tests/e2e/tests/apiserver/broken";
 
 #[test]
@@ -142,6 +142,17 @@ fn a_full_run_stops_at_a_failure_and_resumes_there_with_its_seed() {
     let (ran, _, next_seed) = repository.run(&FULL);
     assert_eq!(ran, "faults apiserver egress");
     assert_ne!(next_seed, seed);
+}
+
+#[test]
+fn a_step_that_has_passed_alone_is_not_repeated() {
+    let repository = Repository::new();
+    let run_alone = |name: &str| repository.run(&Ci { step: Some(name.into()), ..FULL });
+
+    let (ran, has_passed, seed) = run_alone("egress");
+    assert_eq!((ran.as_str(), has_passed), ("egress", true));
+    assert_eq!(run_alone("egres"), (String::new(), false, seed));
+    assert_eq!(repository.run(&FULL), ("faults apiserver".into(), true, seed));
 }
 
 #[test]
