@@ -12,6 +12,8 @@ mod api_server;
 mod cluster;
 mod machines;
 mod objects;
+#[path = "../process_usage.rs"]
+mod process_usage;
 mod replicas;
 mod tokens;
 

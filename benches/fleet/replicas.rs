@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use holdfast_test_support::{SLOW_ELECTIONS, binary, command, command_of, run};
 
+use crate::process_usage::{read_cpu_time, read_resident_mib};
 use crate::tokens::USER;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -141,21 +142,12 @@ impl Replicas {
         Ok(fs::read_dir(format!("/proc/{}/fd", self.pid(at)))?.count())
     }
 
-    /// The sum of `utime` and `stime` of each, as proc(5) calls them.
     pub fn cpu_times(&self) -> Result<Vec<Duration>> {
-        let read = |process: &Child| -> Result<Duration> {
-            let stat = fs::read_to_string(format!("/proc/{}/stat", process.id()))?;
-            let fields = stat.rsplit_once(") ").context("a process has a name")?.1.split(' ');
-            let ticks = fields.skip(11).take(2).map(str::parse::<u64>).sum::<Result<u64, _>>()?;
-            Ok(Duration::from_millis(ticks * 1_000 / rustix::param::clock_ticks_per_second()))
-        };
-        self.processes.iter().map(read).collect()
+        self.processes.iter().map(|process| read_cpu_time(process.id())).collect()
     }
 
     pub fn resident_mib(&self, at: usize) -> Result<f64> {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.pid(at)))?;
-        let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.strip_suffix("kB"));
-        Ok(kib.context("the replica has ended")?.trim().parse::<f64>()? / 1_024.0)
+        read_resident_mib(self.pid(at))
     }
 }
 

@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 use holdfast_e2e::cluster::nodes::Cluster;
 use holdfast_e2e::cluster::replicas::Replicas;
 
+use crate::process_usage::{read_cpu_time, read_resident_mib};
+
 /// One period of the controller's slowest recurring work.
 const PERIOD: Duration = Duration::from_mins(1);
 /// The tests' values of these would send fewer heartbeats than the defaults do.
@@ -21,55 +23,33 @@ pub async fn measure(directory: PathBuf) {
     replicas.all_ready();
     tokio::time::sleep(PERIOD).await;
 
-    let processes = [find_processes("serve"), find_processes("agent")].concat();
+    let processes = ["serve", "agent"].map(|name| find_processes(name).into_iter().map(move |pid| (name, pid)));
+    let processes: Vec<(&str, u32)> = processes.into_iter().flatten().collect();
     assert_eq!(processes.len(), 6, "each Node has a replica and an agent");
-    let before: Vec<Duration> = processes.iter().map(Process::read_cpu_time).collect();
+
+    let before: Vec<Duration> = processes.iter().map(|(_, pid)| read_cpu_time(*pid).expect("it runs")).collect();
     let began = Instant::now();
     tokio::time::sleep(PERIOD).await;
 
-    for (process, before) in processes.iter().zip(before) {
-        let cores = process.read_cpu_time().saturating_sub(before).div_duration_f64(began.elapsed());
-        println!("holdfast {}: {:.0} millicores, {} MiB", process.subcommand, cores * 1e3, process.read_resident_mib());
+    for ((subcommand, pid), before) in processes.into_iter().zip(before) {
+        let cores = read_cpu_time(pid).expect("it runs").saturating_sub(before).div_duration_f64(began.elapsed());
+        let mib = read_resident_mib(pid).expect("it runs");
+        println!("holdfast {subcommand}: {:.0} millicores, {mib:.0} MiB", cores * 1e3);
     }
-}
-
-#[derive(Clone)]
-struct Process {
-    directory: PathBuf,
-    subcommand: &'static str,
 }
 
 /// The benchmark has a PID namespace of its own, which contains those of the Nodes.
-fn find_processes(subcommand: &'static str) -> Vec<Process> {
-    let directories = fs::read_dir("/proc").expect("it is mounted").flatten().map(|entry| entry.path());
-    let all = directories.map(|directory| Process { directory, subcommand });
-    let found: Vec<Process> =
-        all.filter(|it| it.read("cmdline").contains(&format!("holdfast\0{subcommand}\0"))).collect();
+fn find_processes(subcommand: &str) -> Vec<u32> {
+    let read = |pid: u32, file: &str| fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();
 
-    for process in &found {
-        let environment = process.read("environ");
+    let entries = fs::read_dir("/proc").expect("it is mounted").flatten();
+    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    let found: Vec<u32> =
+        pids.filter(|pid| read(*pid, "cmdline").contains(&format!("holdfast\0{subcommand}\0"))).collect();
+
+    for pid in &found {
+        let environment = read(*pid, "environ");
         assert!(!TIMING_VARIABLES.iter().any(|name| environment.contains(name)), "it must run with the defaults");
     }
     found
-}
-
-impl Process {
-    /// Empty for an entry of `/proc` that is no process.
-    fn read(&self, file: &str) -> String {
-        fs::read_to_string(self.directory.join(file)).unwrap_or_default()
-    }
-
-    /// The sum of `utime` and `stime`, as proc(5) calls them.
-    fn read_cpu_time(&self) -> Duration {
-        let stat = self.read("stat");
-        let fields = stat.rsplit_once(") ").expect("the process runs").1.split(' ');
-        let ticks: u64 = fields.skip(11).take(2).map(|it| it.parse::<u64>().expect("a number")).sum();
-        Duration::from_millis(ticks * 1_000 / rustix::param::clock_ticks_per_second())
-    }
-
-    fn read_resident_mib(&self) -> u64 {
-        let status = self.read("status");
-        let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.strip_suffix("kB"));
-        kib.expect("the process runs").trim().parse::<u64>().expect("a number") / 1_024
-    }
 }

@@ -9,6 +9,8 @@
 //! While many sandboxes start, every process waits for a CPU, so `/bin/true` is timed before each call as a baseline.
 
 mod at_rest;
+#[path = "../process_usage.rs"]
+mod process_usage;
 
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
