@@ -20,8 +20,10 @@ const BATCH_MAX: usize = 64;
 #[derive(Default)]
 pub struct Responder {
     streams: HashMap<u64, Stream>,
-    /// The streams that have queued orders, each with the time of its first one.
-    backlog: VecDeque<(u64, Instant)>,
+    /// The streams with a queued request for a heartbeat, and its time. They go first, because it has a deadline.
+    polls: VecDeque<(u64, Instant)>,
+    /// The streams with other queued orders. A stream sends all of them in its turn.
+    backlog: VecDeque<u64>,
 }
 
 struct Stream {
@@ -66,15 +68,20 @@ impl Responder {
         }
     }
 
-    /// The time since which the oldest order has waited. `None` without a backlog.
-    pub fn backlog_since(&self) -> Option<Instant> {
-        self.backlog.front().map(|(_, since)| *since)
+    pub fn has_backlog(&self) -> bool {
+        !self.polls.is_empty() || !self.backlog.is_empty()
+    }
+
+    /// The time since which the oldest request for a heartbeat has waited.
+    pub fn oldest_poll(&self) -> Option<Instant> {
+        self.polls.front().map(|(_, since)| *since)
     }
 
     /// Sends the orders of the idle agents that have waited longest.
     pub fn send_batch(&mut self) {
         for _ in 0..BATCH_MAX {
-            let Some((stream, _)) = self.backlog.pop_front() else { return };
+            let polled = self.polls.pop_front().map(|(stream, _)| stream);
+            let Some(stream) = polled.or_else(|| self.backlog.pop_front()) else { return };
             self.flush_stream(stream);
         }
     }
@@ -83,19 +90,22 @@ impl Responder {
         let Some(stream) = self.streams.get_mut(&id) else { return };
 
         let was_idle = stream.is_idle;
+        let is_poll = order.report_now;
         if order.lease != 0 {
             stream.is_idle = order.idle_ms != 0;
             stream.is_polled = false;
         }
-        stream.is_polled |= order.report_now;
+        stream.is_polled |= is_poll;
         stream.queued.push(order);
 
         // An agent learns that it is idle from a grant, and until then it expects quick answers.
         let can_wait = was_idle && stream.is_idle && stream.queued.len() < stream.responses.capacity();
         if !can_wait {
             self.flush_stream(id);
+        } else if is_poll {
+            self.polls.push_back((id, now));
         } else if stream.queued.len() == 1 {
-            self.backlog.push_back((id, now));
+            self.backlog.push_back(id);
         }
     }
 
@@ -162,15 +172,31 @@ mod tests {
         responder.handle_output(1_000, grant(2, false), now);
         assert_eq!(receive(&mut watched), [2]);
         assert!(idle.iter().all(Receiver::is_empty));
-        assert_eq!(responder.backlog_since(), Some(now));
+        assert_eq!(responder.oldest_poll(), Some(now));
 
         responder.send_batch();
         assert_eq!(idle.iter().position(Receiver::is_empty), Some(BATCH_MAX));
 
-        while responder.backlog_since().is_some() {
+        while responder.has_backlog() {
             responder.send_batch();
         }
         assert!(idle.iter_mut().all(|agent| receive(agent) == [2]));
+    }
+
+    #[test]
+    fn other_orders_delay_neither_a_poll_nor_the_loss_of_a_node() {
+        let mut responder = Responder::default();
+        let mut idle: Vec<_> = (0..1_000).map(|stream| connect(&mut responder, stream, true)).collect();
+
+        for stream in 0..1_000 {
+            responder.handle_output(stream, grant(2, true), Instant::now());
+        }
+        assert_eq!((responder.has_backlog(), responder.oldest_poll()), (true, None));
+
+        responder.handle_output(999, poll(3), Instant::now());
+        responder.send_batch();
+        assert_eq!(receive(&mut idle[999]), [2, 3]);
+        assert_eq!((responder.has_backlog(), responder.oldest_poll()), (true, None));
     }
 
     #[test]

@@ -39,8 +39,8 @@ pub struct Term {
     gateway: Arc<Gateway>,
     /// The coordinator has handled all inputs that arrived before this time.
     caught_up: watch::Sender<Instant>,
-    /// The time since which the oldest order for an idle agent has waited to be sent.
-    backlog_since: watch::Sender<Option<Instant>>,
+    /// The time since which the oldest request for a heartbeat has waited to be sent.
+    oldest_poll: watch::Sender<Option<Instant>>,
     /// Makes the coordinator read its queue before the next tick.
     urgent_request: Arc<Notify>,
 }
@@ -54,7 +54,7 @@ impl Term {
             number,
             gateway,
             caught_up: watch::Sender::new(Instant::now()),
-            backlog_since: watch::Sender::new(None),
+            oldest_poll: watch::Sender::new(None),
             urgent_request: Arc::default(),
         }
     }
@@ -89,8 +89,8 @@ impl Term {
         let mut responder = Responder::default();
         let mut connections_ready = pin!(self.gateway.lag_monitor.await_ready_tasks());
         loop {
-            let backlog_since = responder.backlog_since();
-            self.backlog_since.send_if_modified(|it| std::mem::replace(it, backlog_since) != backlog_since);
+            let oldest_poll = responder.oldest_poll();
+            self.oldest_poll.send_if_modified(|it| std::mem::replace(it, oldest_poll) != oldest_poll);
 
             let event = tokio::select! {
                 Some(event) = events.recv() => event,
@@ -100,7 +100,7 @@ impl Term {
                     self.send_output(&mut responder, stream, output);
                     continue;
                 }
-                () = &mut connections_ready, if backlog_since.is_some() => {
+                () = &mut connections_ready, if responder.has_backlog() => {
                     responder.send_batch();
                     connections_ready.set(self.gateway.lag_monitor.await_ready_tasks());
                     continue;
@@ -158,8 +158,8 @@ impl Term {
 
     /// The longest time for which a heartbeat may have waited to be read, or the request for one to be sent.
     fn measure_lag(&self, now: Instant) -> Duration {
-        let of_backlog = self.backlog_since.borrow().map_or(Duration::ZERO, |since| now - since);
-        self.gateway.lag_monitor.max_lag(now).max(of_backlog)
+        let of_polls = self.oldest_poll.borrow().map_or(Duration::ZERO, |since| now - since);
+        self.gateway.lag_monitor.max_lag(now).max(of_polls)
     }
 
     /// Ends when the renewer does.

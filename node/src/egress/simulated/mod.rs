@@ -123,7 +123,9 @@ async fn run_gateway(controller: &Arc<Controller>, machine: Machine) -> io::Resu
         }
 
         // A real data plane also takes all waiting events before each pass, and never holds up a connection.
-        events.try_iter().for_each(|event| plane.handle_event(event, Instant::now()));
+        for event in events.try_iter() {
+            plane.handle_event(event, Instant::now());
+        }
         if let Some(status) = plane.poll_status(Instant::now()) {
             drop(to_session.send(status));
         }
