@@ -8,6 +8,7 @@ use holdfast_e2e::case;
 use holdfast_e2e::cluster::nodes::{Cluster, NODES};
 use holdfast_e2e::cluster::traffic::Traffic;
 use holdfast_e2e::lan::{self, Fixture, Suite};
+use holdfast_e2e::manual::{Page, Terminal};
 use holdfast_e2e::tools::{HELMS, Release, tool};
 use holdfast_statemachine::rules::NEWEST;
 use holdfast_test_support::{ROOT, eventually};
@@ -53,6 +54,10 @@ async fn the_second_release_on_local_storage_with_helm_4(site: &mut Site) {
 async fn the_last_release_on_local_storage(site: &Site) {
     site.install(Release::LAST, &format!("--set storage.local.enabled=true {NETWORK}"));
     site.upgrade_and_roll_back(Release::LAST).await;
+
+    let mut terminal = Terminal::new(&site.cluster, ROOT.as_ref());
+    terminal.follow(&Page::read("docs/operations/upgrade.md").section("Verify"));
+    terminal.finish();
 }
 
 /// The first `bash` block under a heading of the page on upgrades.

@@ -1,9 +1,11 @@
 //! Compares the output that a page shows with the real one.
 //!
 //! Both must have the same lines with the same words. Only these may differ, because they change from run to run: the
-//! widths of columns, ages, times, revisions, IDs, and which Node was chosen. A shown line `...` stands for any lines.
+//! widths of columns, ages, times, revisions, IDs, which Node or replica was chosen, and the counters in a table of
+//! replicas. A shown line `...` stands for any lines.
 
 const NODE: &str = "<node>";
+const REPLICA: &str = "<replica>";
 /// Container IDs are shortened to this many digits or more.
 const ID_LENGTH_MIN: usize = 12;
 
@@ -15,8 +17,9 @@ pub fn matches(shown: &[String], printed: &str) -> bool {
 fn normalize_lines<'a>(lines: impl Iterator<Item = &'a str>) -> Vec<String> {
     let mut lines: Vec<String> = lines.map(normalize).collect();
 
-    // In a table of Nodes, the row of the chosen one can be any.
-    for rows in lines.chunk_by_mut(|above, below| above.starts_with(NODE) && below.starts_with(NODE)) {
+    // In a table of Nodes or replicas, the row of the chosen one can be any.
+    let is_row = |line: &str| line.starts_with(NODE) || line.starts_with(REPLICA);
+    for rows in lines.chunk_by_mut(|above, below| is_row(above) && is_row(below)) {
         rows.sort();
     }
 
@@ -33,16 +36,24 @@ fn lines_match(shown: &[String], printed: &[String]) -> bool {
 
 /// Replaces each word that varies with the name of its kind.
 fn normalize(line: &str) -> String {
+    let replica = line.split_whitespace().next().filter(|first| is_replica(first));
+    let line = replica.map_or_else(|| line.to_owned(), |name| line.replace(name, REPLICA));
+
     let mut words = Vec::new();
     let mut previous = "";
-
     for word in line.split_whitespace() {
         let bare = word.trim_matches(['(', ')', ',', '.', ':', ';']);
-        words.push(classify(previous, bare).map_or_else(|| word.to_owned(), |kind| word.replace(bare, kind)));
+        let is_counter = replica.is_some() && (bare == "-" || bare.parse::<f64>().is_ok());
+        let kind = classify(previous, bare).or(is_counter.then_some("<counter>"));
+        words.push(kind.map_or_else(|| word.to_owned(), |kind| word.replace(bare, kind)));
         previous = bare;
     }
 
     words.join(" ")
+}
+
+fn is_replica(word: &str) -> bool {
+    word.strip_prefix("holdfast-").is_some_and(|ordinal| ordinal.parse::<u8>().is_ok())
 }
 
 fn classify(previous: &str, word: &str) -> Option<&'static str> {
@@ -50,7 +61,7 @@ fn classify(previous: &str, word: &str) -> Option<&'static str> {
 
     if word.strip_prefix("node").is_some_and(is_number) {
         Some(NODE)
-    } else if matches!(previous, "revision" | "rev") && is_number(word) {
+    } else if matches!(previous, "revision" | "rev" | "index") && is_number(word) {
         Some("<revision>")
     } else if word.len() >= ID_LENGTH_MIN && word.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         Some("<id>")

@@ -12,6 +12,8 @@ use holdfast_e2e::lab::wait::until;
 use holdfast_e2e::lab::{Lab, racks};
 use serde_json::json;
 
+use crate::manual;
+
 /// The speaker's hold time, and its restart time unless it stops for a restart.
 const HOLD_TIME: Duration = Duration::from_secs(3);
 
@@ -19,6 +21,8 @@ pub fn a_policy_announces_both_families_and_a_wrong_password_is_shown(lab: &mut 
     racks::build_with_speakers(lab);
     lab.main_egress_on(1);
     assert_eq!(racks::has_routes(1, MAIN), [true; 2]);
+    manual::verify(lab, "docs/bgp.md", &[]);
+
     lab.replicas.move_to("main", &MAIN, 4);
     expect_sources(&SELECTED, MAIN);
     assert_eq!(racks::has_routes(4, MAIN), [true; 2]);

@@ -10,6 +10,8 @@ use holdfast_e2e::lab::host::{Host, MAIN, MEMORY, NODES, SECOND, SELECTED, V4, V
 use holdfast_e2e::lab::wait::until;
 use serde_json::{Value, json};
 
+use crate::manual;
+
 const POOL: &str = "holdfast.dev/external-ip-pool";
 const CHOSEN_IP: &str = "holdfast.dev/egress-ip";
 
@@ -78,6 +80,8 @@ pub fn a_policy_names_only_the_node_that_hosts_its_ip(lab: &mut Lab) {
     lab.objects.confine(&["four"], Some("node1"));
     assert_eq!(cilium.expect_gateway("shop", address, 0), 1);
     expect_answers_from(lab, address, 1);
+    manual::verify(lab, "docs/cilium.md", &[("192.0.2.10", &address.to_string()), ("partners", "four")]);
+
     lab.objects.confine(&["four"], None);
     let shown = Host::Node(1).shell("./show");
     assert!(["holdfast0", "inet holdfast", "lookup 76"].iter().all(|it| !shown.contains(it)), "{shown}");

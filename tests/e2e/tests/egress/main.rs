@@ -13,6 +13,7 @@ mod hosts;
 mod idle;
 mod leases;
 mod links;
+mod manual;
 mod measurement;
 mod moves;
 mod neighbours;

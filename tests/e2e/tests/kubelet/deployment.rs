@@ -11,6 +11,7 @@ use holdfast_e2e::cluster::replicas::{Replicas, chart};
 use holdfast_e2e::cluster::traffic::Traffic;
 use holdfast_e2e::cluster::workloads::is_reachable;
 use holdfast_e2e::lan::{Case, Fixture, RUNTIME};
+use holdfast_e2e::manual::{Page, Terminal};
 use holdfast_e2e::tools::{HELMS, tool};
 use holdfast_test_support::{Process, ROOT};
 
@@ -53,6 +54,14 @@ pub fn documented(heading: &str) -> &'static str {
     ];
     let section = pages.into_iter().find_map(|page| page.split_once(&format!("# {heading}\n"))).expect(heading).1;
     section.split_once("```bash\n").and_then(|(_, rest)| rest.split("```").next()).expect("a block")
+}
+
+/// Runs the section "Verify" of a page, and compares the output.
+#[track_caller]
+pub fn verify(replicas: &Replicas, page: &str) {
+    let mut terminal = Terminal::new(&replicas.cluster, ROOT.as_ref());
+    terminal.follow(&Page::read(page).section("Verify"));
+    terminal.finish();
 }
 
 /// The status of each replica, once all three are in one cluster with a leader.
@@ -221,6 +230,7 @@ async fn deleting_a_dead_node_moves_its_replica(replicas: &mut Replicas) {
     let after = status(replicas).await;
     assert_eq!(after[2].cluster_id, before[2].cluster_id);
     assert_ne!(after[2].id, before[2].id, "an id whose data is lost is never used again");
+    verify(replicas, "docs/operations/members.md");
 }
 
 async fn pods_have_kept_their_addresses(replicas: &Replicas) {

@@ -9,7 +9,7 @@ use holdfast_e2e::tools::tool;
 use holdfast_test_support::requests::{grant, propose, put_pool};
 use holdfast_test_support::{Process, Ran};
 
-use crate::deployment::{documented, status};
+use crate::deployment::{documented, status, verify};
 use crate::wait::eventually;
 
 /// What fits into a ConfigMap.
@@ -56,6 +56,7 @@ pub async fn from_one_survivor(replicas: &Replicas) {
     let before = held();
     restore(replicas, &directory, &format!("{command} --force")).await;
     assert_eq!(held(), before);
+    verify(replicas, "docs/operations/backup-and-restore.md");
 
     // This is the state after an interruption while the others are added.
     replicas.kubectl(&["annotate", "statefulset/holdfast", "holdfast.dev/restored-replica=holdfast-0"]).expect(0);
