@@ -30,10 +30,12 @@ impl Sessions {
         if self.watchlist.nodes().is_some() && now < self.next_expiry_check && !self.is_recovering {
             return false;
         }
+
         self.poll_idle_agents(now);
         self.schedule_next_check(now);
         self.agents
             .retain(|_, it| it.has_stream() || [&it.desired, &it.recorded, &it.proposed].iter().any(|it| it.is_some()));
+
         let is_mass_failure = self.detect_mass_failure(now);
         let has_progressed = self.poll_witnesses(placements, now);
         let has_ended_some = self.end_cleared_sessions(placements, is_mass_failure, now);
@@ -58,11 +60,14 @@ impl Sessions {
     /// Returns whether so many leases expire together that the fault is more likely in the leader's own network.
     fn detect_mass_failure(&mut self, now: Instant) -> bool {
         let count = |counts: &dyn Fn(&Agent) -> bool| self.agents.values().filter(|agent| counts(agent)).count();
-        let (all, lease) = (count(&|agent| agent.may_host_ips() || has_vanished(agent)), self.options.lease);
+        let all = count(&|agent| agent.may_host_ips() || has_vanished(agent));
+        let lease = self.options.lease;
         let are_many = |some: usize| some >= 2 && some * 100 >= all * self.options.vanish_share;
+
         // Agents that fall silent together are lost up to a heartbeat apart.
         let ends_now = |it: &Agent| it.lost_at < now + with_margin(lease) / 2 && now < it.lost_at + lease;
         let is_mass_failure = are_many(count(&|it| (it.is_active() || has_vanished(it)) && ends_now(it)));
+
         if is_mass_failure || are_many(count(&|it| has_vanished(it) || it.is_presumed_idle())) {
             self.last_mass_failure = now;
         }
@@ -73,37 +78,47 @@ impl Sessions {
     fn poll_witnesses(&mut self, placements: &Placements, now: Instant) -> bool {
         let last_end = self.agents.values().filter(|it| has_expired(it, now)).map(|it| it.lost_at).max();
         let has_confirmed_sets = self.witnesses.update_roll_calls(placements, last_end, self.previous_grants_end, now);
+
         let has_recovered = self.is_recovering
             && !self.witnesses.has_unconfirmed_set()
             && !self.agents.values().any(Agent::is_unconfirmed);
         self.is_recovering &= !has_recovered;
+
         has_confirmed_sets || has_recovered
     }
 
-    /// Returns whether any session has changed.
+    /// Ends the sessions of the Nodes that can have no lease, which lets their IPs move. Returns whether any session
+    /// has changed.
     fn end_cleared_sessions(&mut self, placements: &Placements, is_mass_failure: bool, now: Instant) -> bool {
         let mut has_changed = false;
         for (node, agent) in &mut self.agents {
             // The agents of a backup's sessions may have left long ago, and not together.
             let is_of_backup = self.is_recovering && agent.is_unconfirmed();
             let may_return = || !is_of_backup && placements.nodes.get(node).is_some_and(|host| host.is_ready);
+
+            // This leader's deadline is not enough, because the witnesses may have renewed the lease.
             let is_cleared = has_expired(agent, now) && self.witnesses.have_cleared(agent.lost_at, now);
             if is_cleared && agent.may_hold.is_none() && !is_of_backup && !self.watchlist.contains(node) {
+                // A Node without placements may only be slow to reach a new leader, so it keeps its session.
                 agent.presume_idle(now);
             } else if is_cleared {
+                // If the fault is in the leader's own network, the agents will return, and no IP has to move.
                 let placements_stay = agent.is_active() && may_return() && is_mass_failure;
                 let silent_ms = agent.last_heartbeat.map(|at| to_millis(now - at));
                 warn!(%node, silent_ms, placements_stay, "agent lease expired");
+
                 agent.end_session(placements_stay, now);
                 self.witnesses.close_stream(node);
                 self.pending_orders.insert(node.clone());
             } else if has_vanished(agent) && (!may_return() || now >= self.last_mass_failure + MASS_FAILURE_GRACE) {
+                // The Node is not Ready, or the others have returned without it, so the fault was its own.
                 agent.desired = None;
             } else {
                 continue;
             }
             has_changed = true;
         }
+
         has_changed
     }
 
@@ -112,6 +127,7 @@ impl Sessions {
     fn report_overdue(&mut self, now: Instant) -> bool {
         let overdue = self.agents.iter().filter(|(_, it)| it.is_leased() && now >= it.lost_at + OVERDUE_THRESHOLD);
         let overdue: BTreeSet<Name> = overdue.map(|(node, _)| node.clone()).collect();
+
         let mut remedy = String::new();
         if !overdue.is_empty() || self.witnesses.has_unconfirmed_set() {
             let has_witnesses = self.witnesses.members().next().is_some();
@@ -119,11 +135,14 @@ impl Sessions {
                 if has_witnesses { "the witnesses have just renewed a lease" } else { "the leader waits for its end" };
             remedy = self.witnesses.failover_blocker(now).unwrap_or(cause.to_owned());
         }
+
         for node in overdue.difference(&self.overdue).filter(|node| self.watchlist.contains(node)) {
             warn!(%node, why = remedy, "unresponsive agent may still hold a lease");
         }
+
         let has_changed = (&self.overdue, &self.remedy) != (&overdue, &remedy);
-        (self.overdue, self.remedy) = (overdue, remedy);
+        self.overdue = overdue;
+        self.remedy = remedy;
         has_changed
     }
 }

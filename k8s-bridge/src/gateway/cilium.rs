@@ -126,12 +126,16 @@ fn find_egress<'a>(
 /// The Egress of each policy that requests an IP, whether or not the ledger has it yet. Each is listed once.
 pub fn plan_egresses<'a>(ledger: &Ledger, policies: &[&'a CiliumPolicy]) -> Vec<(&'a CiliumPolicy, PutEgress)> {
     let in_use: BTreeSet<IpAddr> = policies.iter().flat_map(|policy| policy.named_addresses()).collect();
-    let (mut planned, mut names, mut requested) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
+    let mut planned = Vec::new();
+    let mut names = BTreeSet::new();
+    let mut requested = BTreeSet::new();
+
     for policy in policies {
         let Some(request) = resolve_request(ledger, policy) else { continue };
         if request.address.is_some_and(|address| !requested.insert((request.pool.clone(), address))) {
             continue;
         }
+
         let (name, uid) = find_egress(ledger, policy, &request).map_or_else(
             || (choose_name(ledger, policy, request.address, &in_use), policy.metadata.uid.clone().unwrap_or_default()),
             |(name, row)| (name.clone(), row.uid.clone()),
@@ -143,6 +147,7 @@ pub fn plan_egresses<'a>(ledger: &Ledger, policies: &[&'a CiliumPolicy]) -> Vec<
             planned.push((*policy, PutEgress { name, uid, created, plural: false, items, rest }));
         }
     }
+
     planned
 }
 

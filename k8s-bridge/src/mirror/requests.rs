@@ -48,12 +48,15 @@ pub async fn put_status(client: &Client, key: &Key, version: &str, status: &Valu
         };
         Ok(await_response(answer).await?.live)
     }
+
+    // With the version, the API server refuses the late request of a deposed leader once its successor has written.
     let body = Body {
         api_version: key.kind.api_version(),
         kind: key.kind.name(),
         metadata: Metadata { name: &key.name, resource_version: version },
         status,
     };
+
     match key.kind {
         Kind::IpPool => put::<IpPools>(Api::all(client.clone()), key, &body).await,
         Kind::ExternalIpPool => put::<ExternalIpPools>(Api::all(client.clone()), key, &body).await,
@@ -68,6 +71,7 @@ pub async fn patch_spec(client: &Client, key: &Key, version: &str, fields: &Valu
     let api: Api<Watched<Egresses>> = Watched::<Egresses>::api(client.clone());
     let params = PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() };
     let patch = Patch::Merge(json!({"metadata": {"resourceVersion": version}, "spec": fields}));
+
     let answer = async {
         let answer = api.patch(&key.name, &params, &patch).await;
         or_absent::<Watched<Egresses>, _>(answer, &(), &key.name)
@@ -132,7 +136,10 @@ pub async fn apply_gateway(
     if gateway != json!({}) {
         policy["spec"]["egressGateway"] = gateway;
     }
-    let (api, params) = (Watched::<CiliumPolicies>::api(client.clone()), PatchParams::apply(FIELD_MANAGER).force());
+
+    // The user's manifest owns the selector at first, so the write must take it over by force.
+    let api = Watched::<CiliumPolicies>::api(client.clone());
+    let params = PatchParams::apply(FIELD_MANAGER).force();
     let answer = async {
         let answer = api.patch(&key.name, &params, &Patch::Apply(policy)).await;
         or_absent::<Watched<CiliumPolicies>, _>(answer, &(), &key.name)

@@ -267,6 +267,7 @@ impl Reconciler {
         for (object, _) in &objects {
             info!(object = %Key::of(object), "object deleted; releasing it in the ledger");
         }
+
         self.pod_checks.record_unbinding(self.ledger.read(|ledger| {
             let bound = objects.iter().filter_map(|(object, _)| match object {
                 ObjectId::Pod(namespace, name) => ledger.bound_to(namespace, name),
@@ -274,11 +275,13 @@ impl Reconciler {
             });
             bound.flat_map(|(id, held)| held.into_keys().map(move |ordinal| (id.clone(), ordinal))).collect::<Vec<_>>()
         }));
+
         match self.ledger.propose(vec![Action::Sweep(Sweep { gone })]).await {
             Ok(_) => {}
             Err(Unproposed::NotLeader) => return Err(Deposed),
             Err(Unproposed::Again(why) | Unproposed::TooLarge(why)) => self.feedback.report.failed(&why),
         }
+
         for (object, uid) in objects {
             let recorded = self.ledger.read(|ledger| ledger.recorded(&object));
             let key = Key::of(&object);
@@ -287,6 +290,7 @@ impl Reconciler {
                 self.queues.reconcile.retry(key);
                 continue;
             }
+
             self.queues.reconcile.reset_backoff(&key);
             self.objects.cache.forget_removed_pod(&key, None);
             if self.objects.cache.get(&key).is_some() {

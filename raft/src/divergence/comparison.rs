@@ -173,17 +173,20 @@ impl DivergenceDetector {
         if self.has_diverged(differing) {
             return;
         }
+
         let mut notifications = Vec::new();
         for (node, member, _) in self.members.all() {
             if ![self.node, differing].contains(&node)
                 && let Ok(mut client) = self.peers.message_client(&member.address)
             {
-                let (route, rows) = (Some(self.peers.route_to(node)), rows.to_owned());
+                let route = Some(self.peers.route_to(node));
+                let rows = rows.to_owned();
                 let request =
                     pb::DiffersRequest { route, rows, other: Some(differing), ..pb::DiffersRequest::default() };
                 notifications.push(async move { client.differs(request).await });
             }
         }
+
         drop(tokio::time::timeout(self.timeout, join_all(notifications)).await);
     }
 

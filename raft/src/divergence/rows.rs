@@ -72,7 +72,8 @@ impl RowComparer {
                 );
                 difference = Some(format!("at entry {index} its ledger differs from that of {reference_name}; {rows}"));
             }
-            let (name, unknown) = (member.name.clone(), answer.as_ref().err().map(ToString::to_string));
+            let name = member.name.clone();
+            let unknown = answer.as_ref().err().map(ToString::to_string);
             compared.push(pb::ComparedMember { node: *node, name, difference, unknown, voter: *voter });
         }
         Ok(pb::CompareResponse { index, members: compared, has_majority: majority.is_some() })
@@ -120,13 +121,14 @@ impl RowComparer {
         index: u64,
         deadline: Instant,
     ) -> Result<BTreeSet<Key>, CompareError> {
-        let (ours, theirs) =
-            (self.fetch_all_rows(a, index, deadline).await?, self.fetch_all_rows(b, index, deadline).await?);
+        let ours = self.fetch_all_rows(a, index, deadline).await?;
+        let theirs = self.fetch_all_rows(b, index, deadline).await?;
         tokio::task::spawn_blocking(move || ours.differing(&theirs)).await.map_err(CompareError::Task)
     }
 
     async fn fetch_all_rows(&self, node: NodeId, index: u64, deadline: Instant) -> Result<RowDigests, CompareError> {
-        let (mut all, mut after) = (RowDigests::default(), Bytes::new());
+        let mut all = RowDigests::default();
+        let mut after = Bytes::new();
         loop {
             let page = self.request_rows(node, index, Some(after), deadline).await?.rows;
             let Some(last) = page.last() else { return Ok(all) };

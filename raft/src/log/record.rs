@@ -54,7 +54,10 @@ impl Decode for RecordId {
             r.read_exact(&mut bytes)?;
             io::Result::Ok(u64::from_be_bytes(bytes))
         };
-        let (term, node, index) = (word()?, word()?, word()?);
+
+        let term = word()?;
+        let node = word()?;
+        let index = word()?;
         Ok(RecordId(LogId::new(CommittedLeaderId::new(term, node), index)))
     }
 }
@@ -176,16 +179,19 @@ fn write_block<W: io::Write>(mut w: W, bytes: &[u8]) -> io::Result<usize> {
 }
 
 fn read_block<R: io::Read>(mut r: R) -> io::Result<Vec<u8>> {
-    let (mut length, mut sum) = ([0; 4], [0; 4]);
+    let mut length = [0; 4];
+    let mut sum = [0; 4];
     r.read_exact(&mut length)?;
     r.read_exact(&mut sum)?;
     if crc32fast::hash(&length).to_be_bytes() != sum {
         return Err(invalid_data_error("the payload length does not match its checksum"));
     }
+
     let length = u32::from_be_bytes(length) as usize;
     if length > codec::PAYLOAD_BYTES_MAX + codec::HEADER_BYTES {
         return Err(invalid_data_error(format!("a payload of {length} bytes is too long")));
     }
+
     let mut bytes = vec![0; length];
     r.read_exact(&mut bytes)?;
     Ok(bytes)

@@ -73,19 +73,28 @@ impl LogStore {
             return Err(Error::LogLost { path: dir.to_owned(), name: name.to_owned() });
         }
         std::fs::create_dir_all(dir).map_err(Error::io("create", dir))?;
+
         let mut config = raft_log::Config::new(dir.display());
         config.log_cache_capacity = Some(CACHE_BYTES);
         config.wal.chunk_max_size = Some(FILE_BYTES);
         config.wal.read_buffer_size = Some(READ_BUFFER_BYTES);
         // openraft sends one append at a time. Waiting for more would only delay that one.
         config.wal.flush_batch_wait = Some(Duration::ZERO);
+
         check_log(dir)?;
         let log = RaftLog::open(Arc::new(config)).map_err(|error| classify_open_error(dir, error))?;
         let appended = Arc::new(AtomicU64::new(log.on_disk_size()));
-        let (dir, used) = (dir.to_owned(), used.to_owned());
-        let log = Arc::new(RwLock::new(log));
-        let (unsynced, writes, telemetry) = Default::default();
-        let store = LogStore { log, dir, used, appended, unsynced, writes, telemetry };
+        let store = LogStore {
+            log: Arc::new(RwLock::new(log)),
+            dir: dir.to_owned(),
+            used: used.to_owned(),
+            appended,
+            unsynced: Unsynced::default(),
+            writes: LogWrites::default(),
+            telemetry: Arc::default(),
+        };
+
+        // A replica that has forgotten its vote could vote twice in one term.
         if store.is_unused() && store.used.exists() {
             return Err(Error::LogLost { path: store.dir, name: name.to_owned() });
         }
@@ -106,6 +115,7 @@ impl LogStore {
         if self.writes == LogWrites::Queued {
             return log.flush(sync, flushed);
         }
+
         let (sender, done) = std::sync::mpsc::channel();
         log.flush(sync, Some(FlushCallback::Thread(sender)))?;
         let result = done.recv().map_err(io::Error::other)?;
@@ -214,14 +224,19 @@ impl LogStore {
             let state = log.log_state();
             (state.purged().map(|id| id.0), state.last().map(|id| id.0))
         };
-        let (mut next, end) = (after(applied.max(purged)), after(last));
+
+        let mut next = after(applied.max(purged));
+        let end = after(last);
         while next < end {
             let entries = self.read_batch(next, end)?;
             let Some(read) = entries.last() else { return Ok(()) };
             next = read.log_id.index + 1;
+
             for entry in entries {
                 let EntryPayload::Normal(proposal) = entry.payload else { continue };
-                let (term, index) = (entry.log_id.leader_id.term, entry.log_id.index);
+                let term = entry.log_id.leader_id.term;
+                let index = entry.log_id.index;
+
                 match proposal.decode() {
                     Ok((_, commands)) => {
                         if let Some(found) = rules::beyond(term, &commands) {
@@ -234,6 +249,7 @@ impl LogStore {
                 }
             }
         }
+
         Ok(())
     }
 

@@ -26,7 +26,9 @@ impl SnapshotBuilder {
     /// The snapshot holds the rows as they are when the scan begins. The store keeps the old values of rows that change
     /// meanwhile, up to a bound, and beyond that bound another scan begins.
     pub(crate) fn build(&self) -> Result<(SnapshotMeta, SnapshotFile), Error> {
-        let (part, began) = (self.snapshots.new_part_file(), Instant::now());
+        let part = self.snapshots.new_part_file();
+        let began = Instant::now();
+
         loop {
             match self.store.begin_snapshot().write_to(&part.path) {
                 Ok(info) => {

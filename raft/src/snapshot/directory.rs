@@ -51,7 +51,9 @@ impl SnapshotDir {
                 }
             }
         }
-        let (newest, keeping) = (Mutex::new(found), Mutex::default());
+
+        let newest = Mutex::new(found);
+        let keeping = Mutex::default();
         Ok(SnapshotDir { dir: dir.to_owned(), keep, newest, keeping, next_part: AtomicU64::new(0) })
     }
 

@@ -217,17 +217,20 @@ impl gateway_server::Gateway for GatewayService {
         &self,
         request: Request<Streaming<v1::SessionRequest>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
-        let (caller, mut requests) = (Caller::of(request.extensions()), request.into_inner());
+        let caller = Caller::of(request.extensions());
+        let mut requests = request.into_inner();
         let hello =
             match timeout(HELLO_TIMEOUT, requests.message()).await.unwrap_or(Ok(None))?.and_then(|it| it.request) {
                 Some(session_request::Request::Hello(agent)) => Some(agent),
                 _ => None,
             };
+
         let agent = authorize_agent(&caller, hello.as_ref())?;
         self.gateway.as_ref().map_err(|why| refused(why))?.note_stream();
         if caller.role != Role::Node {
             Audit::begin(caller.clone(), "Session", vec![format!("Node {}", agent.node)]).finish(["opened"], None);
         }
+
         let (responses, unsent) = mpsc::channel(ORDERS_MAX);
         let hello = Hello {
             agent,
@@ -236,6 +239,7 @@ impl gateway_server::Gateway for GatewayService {
             is_fresh: self.leading.borrow().is_some(),
         };
         tokio::spawn(forward_reports(self.leading.clone(), hello, requests, responses, self.last_seen.clone()));
+
         let responses: Self::SessionStream = Box::pin(ReceiverStream::new(unsent).map_ok(|response| *response));
         Ok(Response::new(responses))
     }

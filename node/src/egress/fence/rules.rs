@@ -25,6 +25,15 @@ pub const SLOTS: Range<u32> = 0..7;
 /// The set of leases of the release that renewed by transactions.
 pub const LEGACY_LEASE_SET: &str = "leases";
 
+/// The fields of an IPv6 packet without extension headers, and of ARP, by their offset and length.
+const NEXT_HEADER: Field = Field::Network(6, 1);
+const ICMPV6_TYPE: Field = Field::Network(40, 1);
+const ADVERTISED_TARGET: Field = Field::Network(48, 16);
+const ARP_SENDER_IP: Field = Field::Network(14, 4);
+
+const ICMPV6: u8 = 58;
+const NEIGHBOUR_ADVERTISEMENT: u8 = 136;
+
 /// Addresses with the epochs of their placements.
 pub type Epochs = BTreeMap<IpAddr, u64>;
 /// The prefix of each command frame. Reading it from the rules takes the capability that could also remove them.
@@ -130,24 +139,27 @@ pub fn build_check_table(
     uplinks: &BTreeMap<u32, &str>,
     ports: &BTreeMap<u32, &str>,
 ) -> Table {
-    let advertisement = Rule::ip(Family::V6).equals(Field::Network(6, 1), [58]).equals(Field::Network(40, 1), [136]);
     // A frame claims an IP as its source, as the sender in ARP, or as the target of a neighbour advertisement.
+    let advertisement =
+        Rule::ip(Family::V6).equals(NEXT_HEADER, [ICMPV6]).equals(ICMPV6_TYPE, [NEIGHBOUR_ADVERTISEMENT]);
     let claims = [
         (Rule::ip(Family::V4), Field::Source),
         (Rule::ip(Family::V6), Field::Source),
-        (Rule::arp(), Field::Network(14, 4)),
-        (advertisement, Field::Network(48, 16)),
+        (Rule::arp(), ARP_SENDER_IP),
+        (advertisement, ADVERTISED_TARGET),
     ];
     let fenced_claims = claims.into_iter().map(|(rule, field)| (rule.in_set(field, "fenced"), field));
     let foreign = fenced_claims.clone().map(|(rule, field)| rule.not_in_set(field, "carried").discard());
+
     // Except for ARP and ICMPv6, only the source matters, so the first rules decide most frames.
-    let plain = [Rule::ip(Family::V4), Rule::ip(Family::V6).not_equals(Field::Network(6, 1), [58])];
+    let plain = [Rule::ip(Family::V4), Rule::ip(Family::V6).not_equals(NEXT_HEADER, [ICMPV6])];
     let by_source = plain.into_iter().flat_map(|rule| {
         [
             rule.clone().not_in_set(Field::Source, "fenced").accept(),
             rule.in_set(Field::Source, "carried").goto("if-leased"),
         ]
     });
+
     let mut table = Table::new(TABLE);
     table.add_interval_set("fenced", fenced);
     table.add_chain(
@@ -156,10 +168,12 @@ pub fn build_check_table(
         by_source.chain(foreign).chain(fenced_claims.map(|(rule, _)| rule.goto("if-leased"))),
     );
     table.add_chain("if-leased", None, [Rule::any().jump("lease"), Rule::any().counter().discard()]);
+
     let hook = |link: &str| Some(Hook::Egress(link.to_owned()));
     for uplink in uplinks.values() {
         table.add_chain(&format!("uplink-{uplink}"), hook(uplink), [Rule::any().goto("fence")]);
     }
+
     if !ports.is_empty() {
         table.add_set("held", held);
     }
@@ -168,5 +182,6 @@ pub fn build_check_table(
         let own = Family::BOTH.map(|family| Rule::ip(family).in_set(Field::Source, "held").goto("fence"));
         table.add_chain(&format!("port-{port}"), hook(port), own);
     }
+
     table
 }

@@ -79,15 +79,18 @@ impl LostPods {
 
     /// Returns the addresses for which the caller must call `refresh_deadline`.
     pub(super) fn update_node(&mut self, name: &Name, old: Option<&NodeRow>, new: Option<&NodeRow>) -> Vec<IpAddr> {
-        let (before, now) = (PodTermination::from_node(old), PodTermination::from_node(new));
+        let before = PodTermination::from_node(old);
+        let now = PodTermination::from_node(new);
         if before == now {
             return Vec::new();
         }
+
         let everywhere = self.worst_node_state();
         self.nodes.remove(&(before, name.clone()));
         if now != PodTermination::None {
             self.nodes.insert((now, name.clone()));
         }
+
         let here = self.by_node.get(&Some(name.clone())).into_iter().flatten();
         let anywhere = self.by_node.get(&None).filter(|_| self.worst_node_state() != everywhere).into_iter().flatten();
         here.chain(anywhere).copied().collect()

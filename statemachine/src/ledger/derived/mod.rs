@@ -170,39 +170,44 @@ impl Derive for PoolRow {
     ) {
         let before = old.map(|row| row.ranges.as_slice()).unwrap_or_default();
         let now = new.map(|row| row.ranges.as_slice()).unwrap_or_default();
-        let remade = before != now;
-        if remade {
+        let have_ranges_changed = before != now;
+        if have_ranges_changed {
             derived.spaces.set_ranges(tables, pool, before, now);
         }
         if let Some(row) = new {
             derived.spaces.set_leaving(pool, &leaving_ranges(tables, row));
             derived.update_withheld(tables, pool);
         }
-        let (former_tenants, tenants) = (old.map(|row| &row.wanted.tenants), new.map(|row| &row.wanted.tenants));
-        let is_let_otherwise = former_tenants != tenants;
-        if is_let_otherwise {
+
+        let former_tenants = old.map(|row| &row.wanted.tenants);
+        let tenants = new.map(|row| &row.wanted.tenants);
+        let have_tenants_changed = former_tenants != tenants;
+        if have_tenants_changed {
             derived.shares.set_quota(pool, tenants.and_then(|tenants| tenants.quota));
         }
+
         for user in derived.pool_users.users(pool).cloned().collect::<Vec<_>>() {
             match user {
                 PoolUser::Reservation(id) => {
-                    if remade {
+                    if have_ranges_changed {
                         derived.update_headroom(tables, &id, &Family::ALL);
                     }
                     // The family of a pool without ranges in effect is that of its wanted ones.
-                    if remade || is_let_otherwise || now.is_empty() || old.is_none() {
+                    if have_ranges_changed || have_tenants_changed || now.is_empty() || old.is_none() {
                         derived.requeue_reservation(tables, &id);
                     }
                 }
                 PoolUser::Egress(created) => derived.requeue_egress_items(tables, &created.name),
             }
         }
+
         if pool.kind == PoolKind::ExternalIpPool {
             match new.map(|row| &row.wanted.node_selector) {
                 Some(selector) => derived.scheduler.put_pool(&pool.name, selector),
                 None => derived.scheduler.remove_pool(&pool.name),
             }
         }
+
         let since = |row: Option<&PoolRow>| row.and_then(|row| row.waiting.as_ref()).map(|(since, _)| *since);
         derived.waiters.update_waiter(since(old), since(new), || Waiter::Pool(pool.clone()));
         derived.waiters.on_pools_changed();
@@ -226,7 +231,8 @@ impl Derive for RetiredRow {
         new: Option<&RetiredRow>,
     ) {
         let ranges = |row: Option<&RetiredRow>| row.map(|row| row.ranges.clone()).unwrap_or_default();
-        let (before, now) = (ranges(old), ranges(new));
+        let before = ranges(old);
+        let now = ranges(new);
         if before != now {
             derived.spaces.set_retired(pool, &before, &now);
             derived.waiters.on_pools_changed();
@@ -411,18 +417,21 @@ impl Derive for ReservationRow {
         new: Option<&ReservationRow>,
     ) {
         let spec = |row: Option<&ReservationRow>| row.and_then(|row| row.spec.clone());
-        let (before, now) = (spec(old), spec(new));
+        let before = spec(old);
+        let now = spec(new);
         if before != now {
             let user = || PoolUser::Reservation(id.clone());
             let before = before.as_ref().map(|spec| (user(), spec.pools.iter()));
             let now = now.as_ref().map(|spec| (user(), spec.pools.iter()));
             derived.pool_users.update_user(PoolKind::IpPool, before, now);
         }
+
         let is_to_plan =
             |row: Option<&ReservationRow>| row.and_then(|row| row.pending).is_some_and(|pending| pending.plan);
         if before != now || is_to_plan(old) != is_to_plan(new) {
             derived.update_headroom(tables, id, &Family::ALL);
         }
+
         let pending = |row: Option<&ReservationRow>| row.and_then(|row| row.pending).map(|pending| pending.since);
         if let Some(since) = pending(old) {
             derived.pending.remove(&(since, id.clone()));
@@ -430,6 +439,7 @@ impl Derive for ReservationRow {
         if let Some(since) = pending(new) {
             derived.pending.insert((since, id.clone()));
         }
+
         let since = |row: Option<&ReservationRow>| row.and_then(|row| row.waiting.as_ref()).map(|(since, _)| *since);
         derived.waiters.update_waiter(since(old), since(new), || Waiter::Reservation(id.clone()));
         derived.requeue_reservation(tables, id);
@@ -473,13 +483,15 @@ impl Derive for EgressRow {
         new: Option<&EgressRow>,
     ) {
         let items = |row: Option<&EgressRow>| row.map(|row| row.items.clone()).unwrap_or_default();
-        let (before, now) = (items(old), items(new));
+        let before = items(old);
+        let now = items(new);
         let created = |row: Option<&EgressRow>| row.map(|row| PoolUser::Egress(row.created.clone()));
         if before != now || created(old) != created(new) {
             let before = created(old).map(|user| (user, before.iter().filter_map(|item| item.pool.as_ref())));
             let now = created(new).map(|user| (user, now.iter().filter_map(|item| item.pool.as_ref())));
             derived.pool_users.update_user(PoolKind::ExternalIpPool, before, now);
         }
+
         let since = |item: &EgressItemRow| item.waiting.as_ref().map(|(since, _)| *since);
         for item in &before {
             derived.waiters.update_waiter(since(item), None, || Waiter::Item(name.clone(), 0));
@@ -487,12 +499,14 @@ impl Derive for EgressRow {
         for (position, item) in (0u32..).zip(&now) {
             derived.waiters.update_waiter(None, since(item), || Waiter::Item(name.clone(), position));
         }
+
         // A requested address blocks a pool's range change, but an automatically chosen one does not.
         for address in now.iter().filter_map(|item| item.chosen) {
             if before.iter().any(|item| item.asked == Some(address)) {
                 derived.waiters.on_address_stops_blocking(address);
             }
         }
+
         let named = before.iter().chain(&now).flat_map(|item| [item.asked, item.chosen]).flatten();
         for address in named.collect::<BTreeSet<IpAddr>>() {
             derived.sync_scheduler_address(tables, address);
