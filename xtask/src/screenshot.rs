@@ -59,7 +59,8 @@ fn record_session(sh: &Shell) -> Result<Vec<String>> {
         Ok(format!("$ holdfast {command}\n{printed}\n"))
     };
 
-    let (block, before) = (query("reservation get default/db")?, query("egress list")?);
+    let block = query("reservation list")?;
+    let before = query("egress list")?;
     let script = FAIL_NODE;
     cmd!(sh, "sed -i {script} {demo}").run()?;
     output.find(|line| line.contains("moved from Node node-1")).context("no egress IP failed over")?;
@@ -68,7 +69,7 @@ fn record_session(sh: &Shell) -> Result<Vec<String>> {
     let start = format!("$ cp {MANIFESTS} demo.yaml; holdfast dev demo.yaml >/dev/null &\n");
     let session = [
         start.as_str(),
-        "# Each Pod that the StatefulSet wants has a static IP, in one block with headroom to grow.",
+        "# The StatefulSet's three Pods have static IPs, in one block with headroom to grow.",
         block.as_str(),
         "# Each egress IP is assigned to one Node.",
         before.as_str(),
