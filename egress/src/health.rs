@@ -207,24 +207,29 @@ impl Health {
         format!("the tunnel does not reach {named}: open {port} (--tunnel-port) between the Nodes")
     }
 
-    /// The Node's problems that an operator should fix.
-    pub fn warnings(&self, node: &str, now: Instant) -> Vec<String> {
+    /// The Node's problems that an operator should fix. An agent checks all pools, but only those matter whose
+    /// `nodeSelector` matches its Node.
+    pub fn warnings(&self, node: &str, is_selected_by: impl Fn(&str) -> bool, now: Instant) -> Vec<String> {
         let Some(health) = self.latest_report(node) else { return Vec::new() };
+
         let gateways =
             health.gateway_faults.keys().filter_map(|pool| Some((pool, self.find_gateway_fault(node, pool, now)?)));
-        let unserved = health.unserved_pools.iter().chain(gateways);
-        let unserved = unserved.map(|(pool, why)| format!("cannot host egress IPs of pool {pool}: {why}"));
+        let faults: Vec<_> =
+            health.unserved_pools.iter().chain(gateways).filter(|(pool, _)| is_selected_by(pool)).collect();
+        let unserved = faults.iter().map(|(pool, why)| format!("cannot host egress IPs of pool {pool}: {why}"));
         let routed = health.routed_pools.iter().filter_map(|pool| {
-            let lan = self.conflicting_lan(node, pool)?;
+            let lan = self.conflicting_lan(node, pool).filter(|_| is_selected_by(pool))?;
             let verb = if lan.is_confirmed { "cannot" } else { "should not" };
             Some(format!("{verb} host egress IPs of pool {pool}: {}", describe_lan_conflict(lan)))
         });
         let pools = unserved.chain(routed);
+
         let tunnel = Some(self.unreachable_peers(node, now))
             .filter(|it| !it.is_empty())
             .map(|it| self.describe_tunnel_fault(node, &it));
         let others = [&health.ipv4_fault, &health.ipv6_fault].into_iter().chain(&health.warnings);
-        let others = others.filter(|it| !it.is_empty() && health.unserved_pools.values().all(|why| why != *it));
+        let others = others.filter(|it| !it.is_empty() && faults.iter().all(|(_, why)| why != it));
+
         let all: BTreeSet<_> = pools.chain(tunnel).chain(others.cloned()).collect();
         all.into_iter().collect()
     }
@@ -246,14 +251,27 @@ fn a_pool_is_routed_nowhere_once_two_nodes_have_it_on_their_lan() {
         now,
     );
     health.handle_report(&"near".into(), on_lan.clone(), Duration::ZERO, now);
-    assert_eq!((health.warnings("far", now).len(), health.find_pool_fault("far", "p", now)), (1, None));
+    assert_eq!((health.warnings("far", |_| true, now).len(), health.find_pool_fault("far", "p", now)), (1, None));
     health.handle_report(&"next".into(), on_lan, Duration::ZERO, now);
     assert!(health.find_pool_fault("far", "p", now).is_some_and(|why| why.contains("subnet of Node near")));
-    assert_eq!((health.warnings("far", now).len(), health.find_pool_fault("near", "p", now)), (1, None));
+    assert_eq!((health.warnings("far", |_| true, now).len(), health.find_pool_fault("near", "p", now)), (1, None));
+    assert!(health.warnings("far", |_| false, now).is_empty(), "a nodeSelector is the remedy");
     health.retain(|node| &**node != "near");
     assert!(health.find_pool_fault("far", "p", now).is_some(), "it stays on its LAN while a Node is left there");
     health.retain(|node| &**node == "far");
-    assert_eq!((health.warnings("far", now).len(), health.find_pool_fault("far", "p", now)), (0, None));
+    assert_eq!((health.warnings("far", |_| true, now).len(), health.find_pool_fault("far", "p", now)), (0, None));
+}
+
+#[test]
+fn a_node_is_warned_of_its_own_faults_and_of_the_pools_that_select_it() {
+    let mut health = Health::default();
+    let now = Instant::now();
+    let unserved_pools = [("far".into(), "no interface".into()), ("six".into(), "no IPv6".into())].into();
+    let report = v1::NodeHealth { unserved_pools, ipv6_fault: "no IPv6".into(), ..Default::default() };
+    health.handle_report(&"node".into(), report, Duration::ZERO, now);
+
+    assert_eq!(health.warnings("node", |pool| pool == "six", now), ["cannot host egress IPs of pool six: no IPv6"]);
+    assert_eq!(health.warnings("node", |_| false, now), ["no IPv6"]);
 }
 
 #[test]

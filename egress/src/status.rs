@@ -169,7 +169,13 @@ impl AddressStates {
     }
 
     /// `None` before the first update.
-    pub fn describe(&self, sessions: &Sessions, health: &Health, now: Instant) -> Option<v1::DescribeResponse> {
+    pub fn describe(
+        &self,
+        placements: &Placements,
+        sessions: &Sessions,
+        health: &Health,
+        now: Instant,
+    ) -> Option<v1::DescribeResponse> {
         let session = |(node, agent): (&Name, &Agent)| v1::NodeSession {
             node: node.to_string(),
             state: agent.state().map_or("none", SessionState::name).to_owned(),
@@ -177,7 +183,7 @@ impl AddressStates {
             silent_ms: agent.last_heartbeat.map(|last_heartbeat| to_millis(now - last_heartbeat)),
             trouble: agent.error.clone(),
             witness: sessions.witnesses.is_member(node),
-            warnings: health.warnings(node, now),
+            warnings: health.warnings(node, |pool| placements.pool_selects_node(&pool.into(), node), now),
             ..v1::NodeSession::default()
         };
         let address = |((egress, address), it): (&(Name, IpAddr), &AddressStatus)| {

@@ -125,7 +125,7 @@ impl Coordinator {
 
     /// `None` until every agent has reported or is lost.
     pub fn describe(&self, selected_pods: BTreeMap<Name, u32>, now: Instant) -> Option<v1::DescribeResponse> {
-        let mut described = self.states.describe(&self.sessions, &self.health, now)?;
+        let mut described = self.states.describe(&self.placements, &self.sessions, &self.health, now)?;
         described.selected_pods = selected_pods.into_iter().map(|(egress, pods)| (egress.to_string(), pods)).collect();
         self.add_warnings(&mut described.sessions);
         self.bgp.annotate_sessions(&mut described.sessions);
