@@ -1,7 +1,7 @@
 //! The steps that a run has passed. A full run keeps them in a file until its end, so that it can resume.
 
 use std::collections::BTreeMap;
-use std::fs;
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
@@ -14,6 +14,9 @@ use super::times::Times;
 pub struct Progress {
     #[serde(skip)]
     file: Option<PathBuf>,
+    /// Until it is, the file may belong to the run that `--restart` replaces.
+    #[serde(skip)]
+    is_saved: bool,
     /// A resumed run keeps its seed, so that a failure does not go away with it.
     seed: u64,
     passes: BTreeMap<String, Pass>,
@@ -29,7 +32,7 @@ pub struct Pass {
 
 impl Progress {
     pub fn new(file: Option<PathBuf>, seed: u64) -> Progress {
-        Progress { file, seed, passes: BTreeMap::new() }
+        Progress { file, is_saved: false, seed, passes: BTreeMap::new() }
     }
 
     /// Reads the progress of an unfinished run, if there is one.
@@ -39,7 +42,7 @@ impl Progress {
         }
         let saved: Progress = serde_json::from_slice(&fs::read(file)?)
             .with_context(|| format!("cannot resume from {}: pass --restart", file.display()))?;
-        Ok(Some(Progress { file: Some(file.to_owned()), ..saved }))
+        Ok(Some(Progress { file: Some(file.to_owned()), is_saved: true, ..saved }))
     }
 
     pub fn seed(&self) -> u64 {
@@ -51,13 +54,11 @@ impl Progress {
     }
 
     pub fn record_start(&mut self, step: &str) -> Result<()> {
-        self.passes.remove(step);
-        self.save()
+        self.update_passes(|passes| drop(passes.remove(step)))
     }
 
     pub fn record_pass(&mut self, step: &str, pass: Pass) -> Result<()> {
-        self.passes.insert(step.to_owned(), pass);
-        self.save()
+        self.update_passes(|passes| drop(passes.insert(step.to_owned(), pass)))
     }
 
     /// Deletes the file, so that the next run starts from its first step with a new seed.
@@ -68,9 +69,24 @@ impl Progress {
         }
     }
 
-    fn save(&self) -> Result<()> {
-        let Some(file) = &self.file else { return Ok(()) };
+    fn update_passes(&mut self, update: impl FnOnce(&mut BTreeMap<String, Pass>)) -> Result<()> {
+        let Some(file) = &self.file else {
+            update(&mut self.passes);
+            return Ok(());
+        };
         file.parent().map(fs::create_dir_all).transpose()?;
+
+        // With `--step`, another process may have recorded a step of the same run meanwhile.
+        let lock = File::create(file.with_extension("lock"))?;
+        lock.lock()?;
+        if self.is_saved
+            && let Some(saved) = Progress::load(file)?
+            && saved.seed == self.seed
+        {
+            self.passes = saved.passes;
+        }
+        update(&mut self.passes);
+        self.is_saved = true;
 
         // A run may be killed at any moment.
         let draft = file.with_extension("new");

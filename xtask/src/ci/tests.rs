@@ -71,7 +71,7 @@ fn a_file_affects_the_tiers_that_use_it() {
         ("tests/e2e/vm/boot", "kernel"),
         ("statemachine/tests/ledger/properties.rs", "simulation"),
         ("benches/fleet/main.rs", "fleet"),
-        ("docs/bgp.md", "egress"),
+        ("docs/bgp.md", "egress kubelet"),
         ("docs/operations/upgrade.md", "faults upgrade"),
         ("docs/egress-gateway.md", "kubelet"),
         ("docs/multi-tenancy.md", "kubelet"),
@@ -153,6 +153,21 @@ fn a_step_that_has_passed_alone_is_not_repeated() {
     assert_eq!((ran.as_str(), has_passed), ("egress", true));
     assert_eq!(run_alone("egres"), (String::new(), false, seed));
     assert_eq!(repository.run(&FULL), ("faults apiserver".into(), true, seed));
+}
+
+#[test]
+fn steps_that_run_side_by_side_keep_both_passes() {
+    let repository = Rc::new(Repository::new());
+    let select = |name: &str| Ci { step: Some(name.into()), ..FULL };
+    let beside = repository.clone();
+    let steps = [Step::new("faults", Inputs::Tiers(vec![&FAULTS]), move |_| {
+        assert_eq!(beside.run(&select("egress")).0, "egress");
+        Ok(())
+    })];
+    let mut progress = FULL.open_progress(&repository.directory.path().join("target"), None, None).unwrap();
+
+    select("faults").run_steps(&repository.sh, &steps, None, &mut progress, &mut Table::default()).unwrap();
+    assert_eq!(repository.run(&FULL).0, "apiserver");
 }
 
 #[test]
