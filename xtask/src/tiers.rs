@@ -72,7 +72,7 @@ pub const KUBELET: Tier = Tier {
     name: "kubelet",
     selection: "--test kubelet",
     sources: &["tests/e2e/tests/kubelet"],
-    prerequisites: &[Root, BridgeNetfilter, IP, IPTABLES, JQ, NFT, PKILL, READELF, RUNC],
+    prerequisites: &[Root, BridgeNetfilter, BIRD, IP, IPTABLES, JQ, NFT, PKILL, READELF, RUNC],
     tools: &[Tool::Kubernetes, Tool::Helm4, Tool::Etcd, Tool::Containerd, Tool::DebianPlugins, Tool::Rclone],
     build: build::build_test_image,
 };
@@ -97,7 +97,7 @@ pub const UPGRADE: Tier = Tier {
     name: "upgrade",
     selection: "--test upgrade --test upgrade_agents --test upgrade_chart",
     sources: &["tests/e2e/tests/upgrade", "tests/e2e/tests/upgrade_agents", "tests/e2e/tests/upgrade_chart.rs"],
-    prerequisites: KUBELET.prerequisites,
+    prerequisites: &[Root, BridgeNetfilter, IP, IPTABLES, JQ, NFT, PKILL, READELF, RUNC],
     tools: &[
         Tool::Kubernetes,
         Tool::Helm4,

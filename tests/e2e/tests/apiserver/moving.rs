@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_e2e::harness::{Fixture, Harness, Kind, egress, external_pool, node, pool, range};
+use holdfast_e2e::harness::{Fixture, Harness, Kind, egress, external_pool, node, pool, range, set};
+use holdfast_e2e::manual::{Page, Terminal};
 use holdfast_test_support::Ran;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -11,11 +12,12 @@ use crate::antrea_controller::AntreaControllerSteps;
 
 /// What Antrea installs.
 const ANTREA: &str = include_str!("moving/antrea.yml");
+const PAGE: &str = "docs/antrea.md";
 const ROOT: &str = holdfast_test_support::ROOT;
 
 /// The commands of each numbered step of a section. What the section has outside of the steps is the last item.
 fn steps(section: &str) -> Vec<String> {
-    let text = std::fs::read_to_string(format!("{ROOT}/docs/antrea.md")).expect("is there");
+    let text = std::fs::read_to_string(format!("{ROOT}/{PAGE}")).expect("is there");
     let (_, from) = text.split_once(&format!("\n## {section}\n")).expect("the section is there");
     let section = from.split("\n## ").next().unwrap_or_default();
     let (mut steps, mut others) = (Vec::<String>::new(), String::new());
@@ -68,6 +70,14 @@ impl Checkout {
         assert_eq!((ran.code, &answer["fit"]), (i32::from(!todo.is_empty()), &todo.is_empty().into()), "{ran:#?}");
         todo
     }
+}
+
+/// Compares the output that a section of the page shows with the real one.
+#[track_caller]
+fn verify(fixture: &Fixture, section: &Page) {
+    let mut terminal = Terminal::new(fixture.control_plane(), ROOT.as_ref());
+    terminal.follow(section);
+    terminal.finish();
 }
 
 fn names(names: &[&str]) -> BTreeSet<String> {
@@ -191,9 +201,9 @@ async fn the_documented_steps_lead_from_antrea_to_holdfast_and_back() {
     }
     fixture.make_installable(&checkout);
     fixture.api.create(Kind::IpPool, &pool("before", &[range("10.81.0.10", "10.81.0.19")], "10.81.0.1", 24)).await;
-    fixture.api.create(Kind::ExternalIpPool, &external_pool("before", &[range("1.1.1.1", "1.1.1.9")])).await;
-    let carried = json!({"externalIPPool": "before", "egressIP": "1.1.1.5"});
-    fixture.api.create(Kind::Egress, &egress("before", &carried)).await;
+    fixture.api.create(Kind::ExternalIpPool, &external_pool("before", &[range("192.0.2.1", "192.0.2.9")])).await;
+    let carried = json!({"externalIPPool": "before", "egressIP": "192.0.2.5"});
+    fixture.api.create(Kind::Egress, &egress("billing", &carried)).await;
     fixture.install_antrea(&checkout);
     fixture.antrea_starts("one").await;
     let after = pool("after", &[range("10.82.0.10", "10.82.0.19")], "10.82.0.1", 24);
@@ -202,12 +212,13 @@ async fn the_documented_steps_lead_from_antrea_to_holdfast_and_back() {
 
     move_to_holdfast(&fixture, &checkout).await;
     let mut harness = fixture.start_group(&[]);
+    verify(&harness, &Page::read(PAGE).section("Verify the move"));
     checkout.apply(&harness, Kind::IpPool, &after).expect(0);
     checkout.apply(&harness, Kind::Egress, &egress("after", &json!({"externalIPPool": "before"}))).expect(0);
-    let chosen = |egress: Option<&Value>| egress.is_some_and(|it| it["spec"]["egressIP"] == "1.1.1.1");
+    let chosen = |egress: Option<&Value>| egress.is_some_and(|it| it["spec"]["egressIP"] == "192.0.2.1");
     harness.api.until(Kind::Egress, "", "after", "an address", chosen).await;
     let world = harness.quiescent().await;
-    assert_eq!(world.egresses["before"]["spec"]["egressIP"], "1.1.1.5");
+    assert_eq!(world.egresses["billing"]["spec"]["egressIP"], "192.0.2.5");
     assert_eq!(world.pools["after"]["status"]["usage"]["free"], 10);
 
     back_to_antrea(&mut harness, &checkout).await;
@@ -230,4 +241,20 @@ async fn back_to_antrea(harness: &mut Harness, checkout: &Checkout) {
     for (kind, name) in [(Kind::IpPool, "before"), (Kind::IpPool, "after"), (Kind::Egress, "after")] {
         assert!(harness.api.get(kind, "", name).await.is_some(), "{name} stays");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn beside_antrea_a_reservation_looks_as_documented() {
+    let harness = Fixture::beside_antrea().await.start_group(&[]);
+    let namespace = harness.namespace("shop").await;
+    harness.api.create(Kind::IpPool, &pool("lan", &[range("10.83.0.10", "10.83.0.19")], "10.83.0.1", 24)).await;
+    harness.api.create(Kind::StatefulSet, &set(&namespace, "web", 3, "lan")).await;
+
+    // The tests share an API server, so each Namespace has a generated name.
+    let mut section = Page::read(PAGE).section("Verify the reservations");
+    for line in &mut section.steps[0].shown {
+        *line = line.replace("shop", &namespace);
+    }
+    verify(&harness, &section);
+    harness.end().await;
 }

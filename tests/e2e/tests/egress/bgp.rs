@@ -12,24 +12,13 @@ use holdfast_e2e::lab::wait::until;
 use holdfast_e2e::lab::{Lab, racks};
 use serde_json::json;
 
-use crate::manual;
-
 /// The speaker's hold time, and its restart time unless it stops for a restart.
 const HOLD_TIME: Duration = Duration::from_secs(3);
 
 pub fn a_policy_announces_both_families_and_a_wrong_password_is_shown(lab: &mut Lab) {
-    // The page shows no warning, but an agent keeps those about the faults of earlier cases.
-    for node in NODES {
-        lab.agent(node).terminate();
-        lab.agent(node).start(&[], &[]);
-        lab.agent(node).expect_ready();
-    }
-    lab.expect_sessions();
-
     racks::build_with_speakers(lab);
     lab.main_egress_on(1);
     assert_eq!(racks::has_routes(1, MAIN), [true; 2]);
-    manual::verify(lab, "docs/bgp.md", &[]);
 
     lab.replicas.move_to("main", &MAIN, 4);
     expect_sources(&SELECTED, MAIN);

@@ -10,8 +10,6 @@ use holdfast_e2e::lab::host::{Host, MAIN, MEMORY, NODES, SECOND, SELECTED, V4, V
 use holdfast_e2e::lab::wait::until;
 use serde_json::{Value, json};
 
-use crate::manual;
-
 const POOL: &str = "holdfast.dev/external-ip-pool";
 const CHOSEN_IP: &str = "holdfast.dev/egress-ip";
 
@@ -23,7 +21,7 @@ fn documented(number: usize) -> &'static str {
 
 /// The manual's policy.
 fn policy(name: &str, pool: &str, address: Option<IpAddr>) -> Value {
-    let mut policy: Value = serde_saphyr::from_str(documented(1)).expect("YAML");
+    let mut policy: Value = serde_saphyr::from_str(documented(2)).expect("YAML");
     policy["metadata"] = json!({"name": name, "annotations": {POOL: pool}});
     if pool == "six" {
         policy["spec"]["destinationCIDRs"] = json!(["::/0"]);
@@ -80,7 +78,6 @@ pub fn a_policy_names_only_the_node_that_hosts_its_ip(lab: &mut Lab) {
     lab.objects.confine(&["four"], Some("node1"));
     assert_eq!(cilium.expect_gateway("shop", address, 0), 1);
     expect_answers_from(lab, address, 1);
-    manual::verify(lab, "docs/cilium.md", &[("192.0.2.10", &address.to_string()), ("partners", "four")]);
 
     lab.objects.confine(&["four"], None);
     let shown = Host::Node(1).shell("./show");
@@ -145,7 +142,7 @@ pub fn policies_share_an_ip_until_none_names_it(lab: &mut Lab) {
     // With the manual's admission policy, a manifest leaves out the gateway. This API server has only its beta version.
     let mut bare = policy("first", "six", None);
     bare["spec"].as_object_mut().expect("a map").remove("egressGateway");
-    assert!(!apply(lab, &bare.to_string()) && apply(lab, &documented(2).replace("k8s.io/v1\n", "k8s.io/v1beta1\n")));
+    assert!(!apply(lab, &bare.to_string()) && apply(lab, &documented(3).replace("k8s.io/v1\n", "k8s.io/v1beta1\n")));
     until("the admission policy is in effect", || apply(lab, &bare.to_string()), |is_accepted| *is_accepted);
     lab.control_plane
         .kubectl(&["wait", "--for=jsonpath={.spec.egressGateway.egressIP}", "--timeout=60s", "cegp/first"])

@@ -13,7 +13,6 @@ mod hosts;
 mod idle;
 mod leases;
 mod links;
-mod manual;
 mod measurement;
 mod moves;
 mod neighbours;

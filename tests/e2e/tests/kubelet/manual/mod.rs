@@ -2,6 +2,7 @@
 //!
 //! Each case begins with an installed controller, and the pages turn on what they need.
 
+mod egress;
 mod readme;
 
 use std::io::{BufRead, BufReader, Write};
@@ -20,7 +21,9 @@ use tempfile::TempDir;
 pub const CASES: &[Case<Reader>] = &[
     case!(the_quick_start),
     case!(async readme::three_commands_lead_from_its_install_to_its_egress_ip),
-    case!(the_page_on_the_egress_gateway),
+    case!(egress::the_pages_on_the_gateway),
+    case!(egress::the_page_on_bgp),
+    case!(egress::the_page_on_cilium),
     case!(the_pages_on_multus_networks),
     case!(the_pages_on_the_default_network),
 ];
@@ -42,8 +45,7 @@ impl Fixture for Reader {
         run(Command::new(write_image).arg(directory.join("images/manual.tar"))).expect(0);
         let cluster = Cluster::without_nodes(directory).with_ordinary_nodes();
 
-        let server = TcpListener::bind(OUTSIDE).expect("the LAN is new");
-        std::thread::spawn(move || server.incoming().flatten().for_each(|client| drop(reply_with_source(&client))));
+        start_web_server(OUTSIDE);
 
         // `cargo install` leaves `target` behind, and the install page links the kubectl plugin.
         let checkout = checkout();
@@ -68,12 +70,23 @@ impl Reader {
         terminal.finish();
     }
 
+    /// Runs a script on the LAN's router, which is also where the reader works.
+    #[track_caller]
+    fn run_on_router(&self, script: &str) {
+        self.cluster.shell(self.checkout.path(), script).expect(0);
+    }
+
     #[track_caller]
     fn run_on_all_nodes(&self, script: &str) {
         for node in NODES {
             self.cluster.on(node, script).expect(0);
         }
     }
+}
+
+fn start_web_server(address: &str) {
+    let server = TcpListener::bind(address).expect("the LAN is new");
+    std::thread::spawn(move || server.incoming().flatten().for_each(|client| drop(reply_with_source(&client))));
 }
 
 fn reply_with_source(mut client: &TcpStream) -> std::io::Result<()> {
@@ -96,18 +109,6 @@ fn the_quick_start(reader: &Reader) {
     assert!(installed.starts_with(&list_commands(page.section(INSTALL))), "only the README's install is run");
 
     reader.follow(&page);
-}
-
-fn the_page_on_the_egress_gateway(reader: &Reader) {
-    let (setup, removal) = Page::read("docs/egress-gateway.md").split_at("Remove");
-    let mut terminal = reader.open_terminal();
-
-    terminal.follow(&setup);
-    let variables = reader.cluster.kube("-n holdfast set env daemonset/holdfast-agent --list");
-    terminal.follow(&removal);
-
-    terminal.finish();
-    assert!(variables.contains("HOLDFAST_EGRESS_EXCEPT="), "the page's values must reach the agents: {variables}");
 }
 
 fn the_pages_on_multus_networks(reader: &Reader) {

@@ -29,6 +29,7 @@ pub async fn three_commands_lead_from_its_install_to_its_egress_ip(reader: &Read
 
     let mut terminal = reader.open_terminal();
     terminal.follow(&Page::read("docs/install.md").section("Verify"));
+    terminal.follow(&Page::read("docs/operations/history.md"));
     terminal.follow(&readme.section("Remove the example"));
     terminal.finish();
 }
