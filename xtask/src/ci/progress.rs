@@ -79,11 +79,9 @@ impl Progress {
         // With `--step`, another process may have recorded a step of the same run meanwhile.
         let lock = File::create(file.with_extension("lock"))?;
         lock.lock()?;
-        if self.is_saved
-            && let Some(saved) = Progress::load(file)?
-            && saved.seed == self.seed
-        {
-            self.passes = saved.passes;
+        if self.is_saved {
+            let saved = Progress::load(file)?.filter(|saved| saved.seed == self.seed);
+            self.passes = saved.context("another process has finished or restarted this full run")?.passes;
         }
         update(&mut self.passes);
         self.is_saved = true;

@@ -171,6 +171,19 @@ fn steps_that_run_side_by_side_keep_both_passes() {
 }
 
 #[test]
+fn a_late_step_revives_no_run_that_is_finished_or_restarted() {
+    for other in [FULL, Ci { restart: true, step: Some("egress".into()), ..FULL }] {
+        let repository = Repository::new();
+        let mut late = FULL.open_progress(&repository.directory.path().join("target"), None, None).unwrap();
+        late.record_start("faults").unwrap();
+        repository.run(&other);
+
+        assert!(late.record_start("faults").is_err());
+        assert_ne!(repository.run(&FULL).2, late.seed());
+    }
+}
+
+#[test]
 fn passed_steps_run_again_after_a_change_of_the_product_or_a_restart() {
     let repository = Repository::new();
     repository.sh.write_file(BROKEN, "").unwrap();
