@@ -56,7 +56,7 @@ impl Bench {
             prerequisites::check(tiers::EGRESS.prerequisites)?;
         }
         if has("pods") {
-            prerequisites::check(tiers::KUBELET.prerequisites)?;
+            prerequisites::check(tiers::CLUSTER_PREREQUISITES)?;
             tools::install(sh, &[tiers::KUBELET.tools, &[Tool::Whereabouts]].concat())?;
         }
         if WITH_SERVERS.into_iter().any(has) {

@@ -13,6 +13,9 @@ pub const LINUX_6_1: &str = "linux-image-amd64";
 pub const LINUX_6_12: &str = "linux-image-6.12-amd64";
 /// How many seeds of Raft's simulation its tier runs. The first tier runs three.
 pub const SEEDS: u32 = 100;
+/// What a cluster with real kubelets needs.
+pub const CLUSTER_PREREQUISITES: &[Prerequisite] =
+    &[Root, BridgeNetfilter, IP, IPTABLES, JQ, NFT, PKILL, READELF, RUNC];
 
 /// Test targets with the same prerequisites.
 pub struct Tier {
@@ -97,7 +100,7 @@ pub const UPGRADE: Tier = Tier {
     name: "upgrade",
     selection: "--test upgrade --test upgrade_agents --test upgrade_chart",
     sources: &["tests/e2e/tests/upgrade", "tests/e2e/tests/upgrade_agents", "tests/e2e/tests/upgrade_chart.rs"],
-    prerequisites: &[Root, BridgeNetfilter, IP, IPTABLES, JQ, NFT, PKILL, READELF, RUNC],
+    prerequisites: CLUSTER_PREREQUISITES,
     tools: &[
         Tool::Kubernetes,
         Tool::Helm4,
