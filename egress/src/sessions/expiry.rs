@@ -99,7 +99,7 @@ impl Sessions {
             // This leader's deadline is not enough, because the witnesses may have renewed the lease.
             let is_cleared = has_expired(agent, now) && self.witnesses.have_cleared(agent.lost_at, now);
             if is_cleared && agent.may_hold.is_none() && !is_of_backup && !self.watchlist.contains(node) {
-                // A Node without placements may only be slow to reach a new leader, so it keeps its session.
+                // An unwatched Node has no placements, and may only be slow to reach a new leader.
                 agent.presume_idle(now);
             } else if is_cleared {
                 // If the fault is in the leader's own network, the agents will return, and no IP has to move.
