@@ -44,6 +44,7 @@ async fn a_late_del_takes_nothing_from_the_new_sandbox(runtime: &Runtime) {
     assert_refused(answer(runtime.call("ADD", 1, "taken", "IP=10.88.100.5;")), "is held by Pod default/pod-0");
     assert_refused(answer(runtime.call("ADD", 0, "stale", "K8S_POD_UID=other;")), "does not have the UID other");
     runtime.del(0, "new");
+    runtime.settles_at(&[]).await;
 }
 
 async fn the_attachments_of_a_deleted_node_last_until_its_agent_is_silent(runtime: &mut Runtime) {
@@ -138,6 +139,9 @@ async fn a_sandbox_outlives_the_journal_and_ends_with_its_namespace(runtime: &mu
     runtime.agent = ready_agent(&binary(), runtime.files.path());
     runtime.settles_at(&[("lives", &address)]).await;
     a_node_has_one_agent(runtime);
+
+    runtime.del(2, "lives");
+    runtime.settles_at(&[]).await;
 }
 
 fn a_node_has_one_agent(runtime: &Runtime) {
@@ -151,7 +155,6 @@ fn a_node_has_one_agent(runtime: &Runtime) {
     ] {
         println!("{}", start_agent(&binary(), &own.join(machine), GROUP, &[]).line(|line| line.contains(why)));
     }
-    runtime.del(2, "lives");
 }
 
 /// Starts an agent on an empty disk, after a reboot, on a machine with this firmware UUID.
