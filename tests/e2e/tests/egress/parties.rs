@@ -71,6 +71,10 @@ pub fn a_duplicate_is_reported_with_its_mac_address(lab: &mut Lab) {
 }
 
 pub fn a_router_that_misses_the_first_announcements_gets_more(lab: &mut Lab) {
+    // Like a hardware router, it trusts its ARP cache for minutes. Linux would probe the entry after 5 s, and drop it.
+    lab.set_sysctl(Router, "ipv4/neigh/lan/delay_first_probe_time", 240);
+    Router.shell(&format!("ip neighbour flush to {}", MAIN[V4]));
+
     lab.main_egress_on(2);
     let neighbour = || Router.shell(&format!("ip neighbour show {}", MAIN[V4]));
     let deaf = format!("arp saddr ip {} drop", MAIN[V4]);
