@@ -49,16 +49,26 @@ impl SharedPorts {
         self.host = None;
     }
 
+    /// Records the half of which a Node has given out ports.
+    pub fn record_use(&mut self, block: u32) {
+        if block / 2 == SHARED_BLOCK {
+            self.block = block;
+            self.is_guess = false;
+        }
+    }
+
     /// Chooses the half for the IP's assigned Node. The choice is final only once that Node hosts the IP. `kept` is the
-    /// half that the Node reports to have kept.
+    /// half that the Node reports to have kept, or `None` if it has not reported the IP.
     pub fn choose_block(&mut self, node: &Name, boot: Option<&Name>, kept: Option<u32>, is_hosted: bool) -> u32 {
         self.host
             .take_if(|(host, then)| host != node || then.as_ref().zip(boot).is_some_and(|(then, now)| then != now));
 
+        // A host that has been restarting since before this term confirms nothing, so late routes still count.
+        let is_guess = self.is_guess && kept.is_none();
         let kept = kept.filter(|block| is_hosted && block / 2 == SHARED_BLOCK);
         let block = kept.unwrap_or(self.block ^ u32::from(self.host.is_none()));
         if is_hosted {
-            *self = SharedPorts { block, host: Some((node.clone(), boot.cloned())), is_guess: false };
+            *self = SharedPorts { block, host: Some((node.clone(), boot.cloned())), is_guess };
         }
         block
     }

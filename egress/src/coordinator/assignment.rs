@@ -85,6 +85,24 @@ impl Coordinator {
         }
     }
 
+    /// Records the shared ports that a Node has used. The IPs' states do not always show them, because the leader may
+    /// have revoked an IP before it hears that the Node has hosted it.
+    pub(super) fn record_used_ports(&mut self, node: &Name, report: &v1::NodeReport) {
+        let Some(agent) = self.sessions.agents.get(node) else { return };
+        let find_used_block = |it: &v1::CarriedAddress| it.realised.then_some(it.kept_shared_block);
+
+        for hosted in &report.carried {
+            let Ok(address) = hosted.address.parse() else { continue };
+            let Some(block) = find_used_block(hosted) else { continue };
+
+            // A stalled data plane repeats its last status, even after another Node has got the IP.
+            let is_new = agent.carried.get(&address).and_then(find_used_block) != Some(block);
+            if is_new && agent.may_hold.as_ref().is_some_and(|held| held.contains(&address)) {
+                self.shared_ports.entry(address).and_modify(|ports| ports.record_use(block));
+            }
+        }
+    }
+
     /// An agent of 0.3.0 or earlier does not name its shared ports, and cuts its list only at its limit.
     pub(super) fn complete_earlier_hand_overs(&self, hand_overs: &mut [v1::HandOver]) {
         let is_whole = hand_overs.iter().map(|it| it.connections.len()).sum::<usize>() < SMALL_HAND_OVER_MAX;

@@ -166,3 +166,60 @@ fn a_move_that_comes_back_interrupts_nothing() {
     }
     assert_eq!(world.finish_move(HOLDER, 0), (false, block));
 }
+
+#[test]
+fn the_ports_of_a_host_count_even_if_the_ip_has_moved_on_before_its_report() {
+    let (mut world, block) = start_with_connections(3);
+    world.machines.iter_mut().for_each(|it| it.hand_over_max = Some(1));
+    world.change_leader();
+    world.run_for(5_000);
+
+    world.begin_slow_move(900);
+    world.add_fault(NEXT, NodeFault::CutToLeader, 2_000);
+    world.run_for(1_200);
+    assert_eq!(world.checker.ports[&egress_ip(0)].shared_block(), block ^ 1);
+
+    world.pin_ip(0, 1);
+    assert_eq!(world.finish_move(1, 4_000), (true, block));
+}
+
+#[test]
+fn a_new_leader_learns_the_ports_of_a_restarting_host_from_late_agents() {
+    // A leader's guess is right for one of the two halves.
+    for has_switched in [false, true] {
+        let (mut world, _) = start_with_connections(3);
+        if has_switched {
+            world.cut_power(HOLDER, 8_000);
+            world.run_for(25_000);
+        }
+        let host = world.find_host(0).expect("it is hosted");
+        let block = world.checker.ports[&egress_ip(0)].shared_block();
+
+        world.machines[host].is_deselected = true;
+        world.machines[host].terminate_agent(true, &mut world.network);
+        world.run_for(1_000);
+        (0..3).for_each(|node| world.add_fault(node, NodeFault::CutToLeader, 9_000));
+        world.change_leader();
+        world.run_for(30_000);
+
+        assert!(world.hosts_all_ips());
+        assert_eq!(world.checker.ports[&egress_ip(0)].shared_block(), block ^ 1);
+    }
+}
+
+#[test]
+fn a_stalled_former_host_does_not_mislead_a_new_leader_about_the_ports() {
+    let (mut world, block) = start_with_connections(3);
+    world.begin_slow_move(60_000);
+    world.expect_within(11_500, "the move", |it| it.is_passing(NEXT));
+    world.run_for(1_000);
+    world.change_leader();
+    world.run_for(1_500);
+
+    world.cut_power(NEXT, 60_000);
+    world.pin_ip(0, 1);
+    world.expect_within(20_000, "the failover", |it| it.is_passing(1));
+    world.run_for(1_000);
+
+    assert_eq!(world.checker.ports[&egress_ip(0)].shared_block(), block);
+}
