@@ -134,6 +134,10 @@ impl Chunks {
             records.extend(old);
             put_chunks(&mut batch, &mut encoder, &key, &records);
         }
+
+        // sled 0.34.7 has no backpressure, and can deadlock once all its I/O threads are busy (`bump_tip`). Waiting before
+        // the batch, not after it, lets the previous one be written while this one is prepared.
+        self.0.flush()?;
         Ok(self.0.apply_batch(batch)?)
     }
 }
@@ -270,6 +274,26 @@ mod tests {
                 chunks.write(&[((&key.to_be_bytes()).into(), Some(vec![7; 88].into()))].into()).unwrap();
             }
             assert!(chunks.0.len() <= 100, "{} chunks for 100,000 bytes", chunks.0.len());
+        }
+    }
+
+    #[test]
+    fn a_batch_waits_until_the_previous_one_is_written() {
+        let dir = tempfile::tempdir().unwrap();
+        let db = sled::Config::new().path(dir.path()).flush_every_ms(None).open().unwrap();
+        let chunks = Chunks(Tree::clone(&db));
+        let batch = |first: u8, count: u16| -> Writes {
+            let record = |nth: u16| [&[first], &nth.to_be_bytes()[..]].concat();
+            (0..count).map(|nth| (record(nth).into(), Some(record(nth).into()))).collect()
+        };
+
+        // All of this fits into sled's first segment, so no padding counts as written.
+        for round in 0..10 {
+            chunks.write(&batch(round, 2_000)).unwrap();
+            chunks.write(&Writes::new()).unwrap();
+
+            let unwritten = db.flush().unwrap();
+            assert!(unwritten < 1_000, "round {round}: {unwritten} bytes were not written yet");
         }
     }
 

@@ -30,8 +30,9 @@ fn values_of_4_kib_stay_in_the_log_and_a_long_one_does_not() {
             batch.insert(&[key], vec![key ^ round; 4 * 1024]);
         }
         db.apply_batch(batch).unwrap();
+        // As in `Chunks::write`: sled can deadlock on a backlog of batches.
+        db.flush().unwrap();
     }
-    db.flush().unwrap();
     assert_eq!(own_files(root.path()), 0);
     db.insert([0], vec![0; 200 * 1024]).unwrap();
     db.flush().unwrap();
