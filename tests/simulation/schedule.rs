@@ -4,7 +4,7 @@ mod disks;
 mod requests;
 mod trouble;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -64,6 +64,8 @@ pub struct Schedule {
     highest_term: u64,
     /// The members as the latest leader saw them.
     last_members: BTreeMap<NodeId, bool>,
+    /// The replicas that have had an entry in their log.
+    nodes_with_data: BTreeSet<NodeId>,
 }
 
 /// The result of a run.
@@ -109,6 +111,7 @@ impl Schedule {
             calm: None,
             highest_term: 0,
             last_members: BTreeMap::new(),
+            nodes_with_data: BTreeSet::new(),
             world,
         }
     }
@@ -275,6 +278,10 @@ impl Schedule {
         }
         self.paused[host] = None;
         self.hosts[host].run(now);
+        if self.last_log(host) > 0 {
+            self.nodes_with_data.extend(self.node(host));
+        }
+
         let trouble = self.hosts[host].machine.disk().take_trouble();
         if let Some(trouble) = trouble {
             self.note(format!("at a step of {}'s disk: {trouble:?}", self.name(host)));

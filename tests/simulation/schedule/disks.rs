@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use holdfast_raft::NodeId;
 
-use super::{Report, Schedule};
+use super::{RECOVERY, Report, Schedule};
 use crate::disk::Death;
 
 /// For how long disks are swapped.
@@ -57,14 +57,18 @@ impl Schedule {
 
         let own: Vec<usize> = (0..loose.len()).filter(|at| loose[*at].host == host).collect();
         let returning = (!own.is_empty() && self.dice.one_in(2)).then(|| own[self.dice.below(own.len())]);
-        // Replicas that find no trace of a cluster bootstrap a new one.
-        let has_data = |other: usize| self.hosts[other].view().last_log > 0;
-        if returning.is_some() || (0..self.hosts.len()).any(|other| other != host && has_data(other)) {
-            self.swap_disk(host, returning, loose);
-        }
+        self.swap_disk(host, returning, loose);
     }
 
+    /// Replaces a host's disk, unless all hosts would then have empty ones. That cannot be told from a first install,
+    /// so the replicas would bootstrap a new cluster. A returning disk is empty if its replica never joined.
     fn swap_disk(&mut self, host: usize, returning: Option<usize>, loose: &mut Vec<LooseDisk>) {
+        let others = self.hosts.iter().filter(|other| other.index != host).map(|other| *other.disk_owner.lock());
+        let mut owners = others.chain(returning.map(|at| loose[at].node));
+        if !owners.any(|node| self.nodes_with_data.contains(&node)) {
+            return;
+        }
+
         let returning = returning.map(|at| loose.remove(at));
         let node =
             std::mem::replace(&mut *self.hosts[host].disk_owner.lock(), returning.as_ref().map_or(0, |it| it.node));
@@ -80,6 +84,7 @@ impl Schedule {
 
     /// Does what an operator does after a lost quorum: tries other disks until there is a leader.
     fn return_needed_disks(&mut self, loose: &mut Vec<LooseDisk>) -> Result<(), String> {
+        let mut last_leaderless = self.now;
         for _ in 0..200 {
             let give_up = self.now + Duration::from_secs(15);
             self.until("it is repaired, or time passes", |it| it.is_repaired() || it.now > give_up)?;
@@ -87,8 +92,12 @@ impl Schedule {
                 return Ok(());
             }
             if (0..self.hosts.len()).any(|host| self.leads(host)) {
+                if self.now > last_leaderless + RECOVERY {
+                    break;
+                }
                 continue;
             }
+            last_leaderless = self.now;
 
             let wanted: Vec<usize> =
                 (0..loose.len()).filter(|at| self.last_members.contains_key(&loose[*at].node)).collect();
