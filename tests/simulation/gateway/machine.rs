@@ -266,7 +266,7 @@ impl Machine {
 
 fn remove_newer_fields(report: &mut v1::NodeReport, release: Release) {
     if release <= Release::Third {
-        report.carried.iter_mut().for_each(|it| it.is_released = false);
+        report.carried.iter_mut().for_each(|it| (it.is_released, it.kept_shared_block) = (false, 0));
         report.hand_overs.iter_mut().for_each(|it| (it.epoch, it.shared_block) = (0, None));
     }
     if release <= Release::Second {
