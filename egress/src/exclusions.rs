@@ -69,10 +69,10 @@ fn select_excluded_nodes<'a>(
             continue;
         };
         let was_excluded = || placements.exclusions.get(node).is_some_and(|it| it.contains(&pool.name));
-        let lacks_gateway = health.lacks_gateway(node, &pool.name);
+        let is_gateway_unreachable = health.is_gateway_unreachable(node, &pool.name);
         let is_faulty = match health.latest_report(node) {
             // A new leader has not seen a lost gateway for long enough.
-            Some(_) if lacks_gateway && was_excluded() => true,
+            Some(_) if is_gateway_unreachable && was_excluded() => true,
             Some(_) => health.find_pool_fault(node, &pool.name, now).is_some(),
             // An agent that restarts has not checked its Node yet.
             None => !host.is_cordoned && !agent.is_of_earlier_release() && was_excluded(),
@@ -85,7 +85,7 @@ fn select_excluded_nodes<'a>(
         match (is_faulty, takes_no_ips) {
             (true, _) => faulty.push(node),
             (false, true) => cordoned.push(node),
-            (false, false) if agent.accepts_new_ips() && !lacks_gateway => others.push((node, host.capacity)),
+            (false, false) if agent.accepts_new_ips() && !is_gateway_unreachable => others.push((node, host.capacity)),
             (false, false) => {}
         }
     }

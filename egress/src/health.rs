@@ -104,8 +104,8 @@ impl Health {
 
     /// Whether any Node reports a fault. Their effects depend on the time and on the Pods.
     pub fn has_faults(&self) -> bool {
-        let lacks_gateway = |it: &Report| it.health.gateway_faults.values().any(|fault| !fault.is_empty());
-        self.faulty_nodes().next().is_some() || self.reports.values().any(lacks_gateway)
+        let has_gateway_fault = |it: &Report| it.health.gateway_faults.values().any(|fault| !fault.is_empty());
+        self.faulty_nodes().next().is_some() || self.reports.values().any(has_gateway_fault)
     }
 
     /// The Nodes whose Pods may be unable to reach an Egress Node.
@@ -165,7 +165,7 @@ impl Health {
     }
 
     /// Whether a pool's gateway does not answer a Node, for however long.
-    pub fn lacks_gateway(&self, node: &str, pool: &str) -> bool {
+    pub fn is_gateway_unreachable(&self, node: &str, pool: &str) -> bool {
         self.reports.get(node).is_some_and(|it| it.find_gateway_state(pool, false).is_some())
     }
 

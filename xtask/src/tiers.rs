@@ -13,7 +13,7 @@ pub const LINUX_6_1: &str = "linux-image-amd64";
 pub const LINUX_6_12: &str = "linux-image-6.12-amd64";
 /// How many seeds of Raft's simulation its tier runs. The first tier runs three.
 pub const SEEDS: u32 = 100;
-/// What a cluster with real kubelets needs.
+/// The prerequisites of the tiers that run real kubelets.
 pub const CLUSTER_PREREQUISITES: &[Prerequisite] =
     &[Root, BridgeNetfilter, IP, IPTABLES, JQ, NFT, PKILL, READELF, RUNC];
 
