@@ -3,7 +3,7 @@
 //! sled 0.34.7 hands its buffer to another thread for every batch (`PageCache::pin_log`), which costs more than
 //! a small entry itself. Readers see the pending writes as if sled had them.
 
-use std::ops::RangeBounds;
+use std::ops::{Bound, RangeBounds};
 
 use parking_lot::Mutex;
 use sled::{IVec, Tree};
@@ -38,9 +38,9 @@ impl BufferedTree {
         pending.map_or_else(|| self.chunks.get(key), Ok)
     }
 
-    /// The keys and values in a range. This hands the pending writes to sled first.
+    /// The keys and values in a range, including the pending writes.
     pub(crate) fn range<K: AsRef<[u8]>>(&self, range: impl RangeBounds<K>) -> Result<Iter<'_>, StoreError> {
-        self.write_pending()?;
+        self.write_pending_for(&range)?;
         Ok(self.range_without_pending(range))
     }
 
@@ -49,9 +49,9 @@ impl BufferedTree {
         self.chunks.range(range)
     }
 
-    /// See [`Chunks::last_in_range`], also for what may be removed meanwhile. This hands the pending writes to sled first.
+    /// See [`Chunks::last_in_range`], also for what may be removed meanwhile. It includes the pending writes.
     pub(crate) fn last_in_range(&self, from: &[u8], to: &[u8]) -> Result<Option<Item>, StoreError> {
-        self.write_pending()?;
+        self.write_pending_for(&(from..to))?;
         self.chunks.last_in_range(from, to)
     }
 
@@ -85,6 +85,20 @@ impl BufferedTree {
     /// Hands the pending writes to sled. If that fails they stay pending, so the next caller fails too.
     pub(crate) fn write_pending(&self) -> Result<(), StoreError> {
         self.flush_to_sled(&mut self.pending.lock())
+    }
+
+    /// Hands all pending writes to sled if one of them is in the range. A batch may wait for the disk, and entries wait
+    /// behind it, so a reader of other keys must not cause one.
+    fn write_pending_for<K: AsRef<[u8]>>(&self, range: &impl RangeBounds<K>) -> Result<(), StoreError> {
+        let from = range.start_bound().map(K::as_ref);
+        let to = range.end_bound().map(K::as_ref);
+
+        // `BTreeMap::range` would panic on a range that ends before it starts.
+        let mut pending = self.pending.lock();
+        let first = pending.writes.range::<[u8], _>((from, Bound::Unbounded)).next();
+        let is_in_range = first.is_some_and(|(key, _)| RangeBounds::<[u8]>::contains(&(from, to), &key[..]));
+
+        if is_in_range { self.flush_to_sled(&mut pending) } else { Ok(()) }
     }
 
     fn flush_to_sled(&self, pending: &mut Pending) -> Result<(), StoreError> {
@@ -133,6 +147,22 @@ mod tests {
         assert_eq!(tree.chunks.get(b"a5").unwrap(), None, "none of this has made sled write");
         let keys: Vec<IVec> = tree.range("a".."b").unwrap().map(|item| item.unwrap().0).collect();
         assert_eq!(keys, ["a3", "a5", "a5-part"].map(IVec::from));
+    }
+
+    #[test]
+    fn a_range_read_writes_a_batch_only_for_pending_keys_in_its_range() {
+        let db = sled::Config::new().temporary(true).open().unwrap();
+        let tree = BufferedTree::new(Tree::clone(&db));
+        tree.write(writes(&[("a1", Some("value")), ("a5", Some("value"))])).unwrap();
+
+        assert_eq!(tree.range("a2".."a5").unwrap().count(), 0);
+        assert_eq!(tree.range("a6".."a0").unwrap().count(), 0);
+        assert_eq!(tree.last_in_range(b"a2", b"a5").unwrap(), None);
+        assert!(db.is_empty());
+
+        assert_eq!(tree.range("a2"..="a5").unwrap().count(), 1);
+        tree.write(writes(&[("a5", None)])).unwrap();
+        assert_eq!(tree.last_in_range(b"a5", b"a6").unwrap(), None);
     }
 
     #[test]

@@ -135,8 +135,8 @@ impl Chunks {
             put_chunks(&mut batch, &mut encoder, &key, &records);
         }
 
-        // sled 0.34.7 has no backpressure, and can deadlock once all its I/O threads are busy (`bump_tip`). Waiting before
-        // the batch, not after it, lets the previous one be written while this one is prepared.
+        // sled 0.34.7 has no backpressure, and can deadlock once all its I/O threads are busy (`bump_tip`). Before
+        // the batch, unlike after it, this costs nothing if the replica's periodic flush has come in between.
         self.0.flush()?;
         Ok(self.0.apply_batch(batch)?)
     }
