@@ -5,7 +5,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use crate::machine::Machine;
+use crate::machine::{Machine, Release};
 
 /// How many connections each host of an IP gets.
 const CONNECTIONS_PER_HOST: usize = 2;
@@ -34,6 +34,10 @@ impl PortUsage {
     pub fn use_host(&mut self, machine: &Machine, ip: IpAddr) -> Option<String> {
         let conntrack = &machine.boot.conntrack;
         let block = conntrack.shared_block(ip).filter(|block| *block != 0)?;
+        if uses_both_sets(machine, ip, block) {
+            self.connections.clear();
+            return None;
+        }
 
         let broken_before = self.broken;
         for it in
@@ -67,4 +71,13 @@ impl PortUsage {
     pub fn shared_block(&self) -> u32 {
         self.block
     }
+}
+
+/// Whether an agent of 0.3.0 or earlier is routed to the other set than that of its connections, as after a lapsed lease.
+/// It cannot report that it has kept them. So no set is free for its successor, which the manual lists as a limit.
+fn uses_both_sets(machine: &Machine, ip: IpAddr, block: u32) -> bool {
+    let is_earlier = machine.running_release().is_some_and(|release| release < Release::Current);
+    let mut routes = machine.boot.routes.iter().filter(|it| *it.egress_node == *machine.name);
+
+    is_earlier && routes.any(|it| it.shared_block == block ^ 1 && it.source.parse() == Ok(ip))
 }
