@@ -20,7 +20,7 @@ impl Model {
         self.pools.keys().find(|pool| self.gives(pool, address))
     }
 
-    fn is_closed(&self, address: IpAddr) -> bool {
+    pub(super) fn is_closed(&self, address: IpAddr) -> bool {
         self.cooling.get(&address).is_some_and(CoolingRow::is_closed)
     }
 

@@ -69,9 +69,12 @@ impl Model {
         (id, ordinal): (&StatefulSetId, u32),
         pools: &[Name],
     ) -> bool {
-        if self.clock.rules < 2 || self.ordinals.contains_key(&(id.clone(), ordinal)) {
+        let is_new = self.clock.rules >= 2 && !self.ordinals.contains_key(&(id.clone(), ordinal));
+        let is_empty = self.returns_addresses() && self.addresses_of(id, ordinal).is_empty();
+        if !is_new && !is_empty {
             return false;
         }
+
         let mut has_taken = false;
         for family in Family::ALL {
             let spec = self.reservations.get(id).and_then(|row| row.spec.as_ref());

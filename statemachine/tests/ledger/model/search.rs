@@ -276,7 +276,7 @@ impl Model {
     pub(super) fn judge(&mut self, addresses: &[IpAddr], owner: &Holder) {
         let headroom = self.others_headroom(owner);
         for address in addresses {
-            if self.cools_for_others(*address, owner) {
+            if self.cools_for_others(*address, owner) && !self.is_closed(*address) {
                 let former = self.cooling[address].former.clone();
                 self.noted.push((owner.clone(), *address, Note::WasCooling { former }));
             }
