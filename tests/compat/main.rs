@@ -31,6 +31,11 @@ mod paths_of_9183eb3 {
     include!("releases/9183eb3/paths.rs");
 }
 
+#[allow(unused_imports, deprecated, reason = "that they resolve is the test")]
+mod paths_of_dfcd73b {
+    include!("releases/dfcd73b/paths.rs");
+}
+
 use std::path::{Path, PathBuf};
 
 const FIRST_FORMAT: &str = "19a7e00";

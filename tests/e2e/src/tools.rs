@@ -47,8 +47,9 @@ pub struct Release {
 impl Release {
     pub const FIRST: Release = Release { commit: "9f02e8c", version: 1, tag: "0.1.0" };
     pub const SECOND: Release = Release { commit: "727ea03", version: 2, tag: "0.1.0" };
-    pub const LAST: Release = Release { commit: "9183eb3", version: 3, tag: "0.3.0" };
-    pub const ALL: [Release; 3] = [Release::FIRST, Release::SECOND, Release::LAST];
+    pub const THIRD: Release = Release { commit: "9183eb3", version: 3, tag: "0.3.0" };
+    pub const LAST: Release = Release { commit: "dfcd73b", version: 4, tag: "0.4.0" };
+    pub const ALL: [Release; 4] = [Release::FIRST, Release::SECOND, Release::THIRD, Release::LAST];
 
     /// Its `holdfast`. Its image `holdfast.tar` and its `deploy` lie beside it.
     #[track_caller]

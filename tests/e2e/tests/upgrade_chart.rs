@@ -22,6 +22,7 @@ fn main() -> ExitCode {
         Suite::new::<Site>("chart-first", &[case!(async the_first_release_with_ipam)]),
         Suite::new::<Site>("chart-pod-network", &[case!(async the_first_release_in_the_pod_network)]),
         Suite::new::<Site>("chart-second", &[case!(async the_second_release_on_local_storage_with_helm_4)]),
+        Suite::new::<Site>("chart-third", &[case!(async the_third_release_on_local_storage)]),
         Suite::new::<Site>("chart-last", &[case!(async the_last_release_on_local_storage)]),
     ])
 }
@@ -49,6 +50,11 @@ async fn the_second_release_on_local_storage_with_helm_4(site: &mut Site) {
     site.shell(documented("Move local storage out of the kubelet"));
     assert_eq!(count_warnings(), 2);
     site.cluster.on(3, "test -f /var/lib/holdfast/identity").expect(0);
+}
+
+async fn the_third_release_on_local_storage(site: &Site) {
+    site.install(Release::THIRD, &format!("--set storage.local.enabled=true {NETWORK}"));
+    site.upgrade_and_roll_back(Release::THIRD).await;
 }
 
 async fn the_last_release_on_local_storage(site: &Site) {

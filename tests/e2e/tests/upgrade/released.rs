@@ -84,7 +84,7 @@ async fn roll_back_to(release: Release) {
     roll(&mut mixed, release, &release.binary(), release.version).await;
 }
 
-/// The release's CLI saves a backup of this build's cluster. Only this build restores it.
+/// The release's CLI saves a backup of this build's cluster, and this build restores it.
 async fn back_up_with(release: Release) {
     let mut mixed = Mixed::formed().await;
     mixed.give(PRESENT).await;
@@ -97,12 +97,20 @@ async fn back_up_with(release: Release) {
     let saved = holdfast(&release.binary(), "snapshot save old -o json").expect(0).json();
     let plain = holdfast(&present_build(), "snapshot save new -o json").expect(0).json();
     let inspected = holdfast(&present_build(), "snapshot inspect old -o json").expect(0).json();
-    assert_eq!((&saved["rules"], &inspected["rules"]), (&0.into(), &PRESENT.into()));
+    assert_eq!(inspected["rules"], PRESENT);
     assert_eq!((&saved["rows"], &inspected["rows"]), (&plain["rows"], &plain["rows"]));
-
-    let refused = holdfast(&release.binary(), "snapshot restore old --data-dir refused").expect(1);
-    assert!(refused.err.contains("this backup needs Holdfast 0.4.0 or later"), "{refused:#?}");
     holdfast(&present_build(), "snapshot restore old --data-dir restored").expect(0);
+
+    let by_release = holdfast(&release.binary(), "snapshot restore old --data-dir by-release");
+    let by_release = by_release.expect(i32::from(release.version < PRESENT));
+
+    // These CLIs get the snapshot in an envelope, whose header has cluster version 0.
+    if release.version <= Release::THIRD.version {
+        assert_eq!(saved["rules"], 0);
+        assert!(by_release.err.contains("this backup needs Holdfast 0.4.0 or later"), "{by_release:#?}");
+    } else {
+        assert_eq!(saved["rules"], PRESENT);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
